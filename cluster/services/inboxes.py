@@ -76,6 +76,7 @@ from cluster.services.messages.rebalancer import (
 )
 from cluster.services.messages.replicator import (
     AcknowledgeLoss,
+    AwaitRows,
     AwaitSaved,
     BootsKnown,
     CheckMemory,
@@ -289,7 +290,7 @@ ToFrontDoor: TypeAlias = (
 # that they receive from outside that package.
 
 StoreToOrdered: TypeAlias = (
-    PeerNews | PeerProgress | RingChanged | OrderedHeard | Drain | DegradedAlone
+    PeerNews | PeerProgress | RingChanged | OrderedHeard | Drain | DegradedAlone | AwaitRows
 )
 StoreToRedisPort: TypeAlias = (
     MembersChanged | ChannelsHeard | PeerProgress | Drain | GetClients | GetSlowRequests

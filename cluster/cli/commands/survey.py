@@ -14,6 +14,7 @@ from cluster.cli.shell import Shell
 from cluster.cli.terminal.quoting import unquoted, unquoted_prefix
 from cluster.core.ring.waiting import (
     STALLED_ADVICE,
+    rows_text,
     stalled_text,
     void_text,
     waiting_advice,
@@ -227,5 +228,7 @@ def waiting_line(change: Mapping[str, Any]) -> str:
     nodes, disks = change.get("waits_for", ()), change.get("waits_for_disks", ())
     if nodes or disks:
         return f"{waiting_text(nodes, disks)}: {waiting_advice(nodes)}"
+    if rows := change.get("waits_for_rows"):
+        return f"{rows_text(rows)} (see hypercache status)"
     stalled = stalled_text(change.get("stalled_s", 0))  # 0.9.0 does not report it
     return f"{stalled}: {STALLED_ADVICE}" if stalled else ""

@@ -149,6 +149,7 @@ class WarmBits:
         needs_void: whether the sender needs the void members back, because the remaining owners
             cannot form all quorums.
         evicts: whether the sender evicts at `memory_bytes`. Release 0.10.0 does not say.
+        awaits_rows: whether the sender waits for the rows of an ordered database.
     """
 
     version: int
@@ -161,6 +162,7 @@ class WarmBits:
     floors: list[tuple[str, int, int]] = attrs.field(factory=list)
     needs_void: bool = False
     evicts: bool = False
+    awaits_rows: bool = False
 
 
 @attrs.frozen

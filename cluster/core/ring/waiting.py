@@ -28,6 +28,11 @@ def waiting_text(nodes: Sequence[NodeId], disks: Sequence[NodeId] = ()) -> str:
     return f"waits for the disk of {', '.join(disks)} to store the replicas"
 
 
+def rows_text(nodes: Sequence[NodeId]) -> str:
+    """Describe the members that a change waits for because they lack rows."""
+    return f"waits until the ordered databases are copied to {', '.join(nodes)}"
+
+
 def stalled_text(stalled_s: float) -> str:
     """Describe a change that has made no progress for this long; empty if it is not stuck."""
     return f"has made no progress for over {STALLED_S:g} s" if stalled_s >= STALLED_S else ""

@@ -67,6 +67,8 @@ class ChangeDriver:
         """The number of recovering partitions in each member's last report."""
         self._progressed_at = 0.0
         self._saving_since: Final[dict[NodeId, float]] = {}
+        self.awaits_rows: Final[dict[NodeId, bool]] = {}
+        """Whether each member, in its last report, lacked the rows of an ordered database."""
 
     def enter(self, ring: RingSpec, proposer: NodeId, now: float) -> None:
         """Adopt a ring. If it begins a change, `proposer` is the node whose proposal decided it."""
@@ -74,6 +76,7 @@ class ChangeDriver:
             self._reports.clear()
             self._recovering.clear()
             self._saving_since.clear()
+            self.awaits_rows.clear()
             self._progressed_at = now
             self._began_at, self._due_since = now, inf
             self.proposer = proposer
@@ -114,6 +117,10 @@ class ChangeDriver:
         """Return the reachable target members whose disks are delaying the change."""
         slow = (node for node, since in self._saving_since.items() if now - since >= SAVING_S)
         return tuple(sorted(filter(self._is_reachable, slow)))
+
+    def waits_for_rows(self) -> tuple[NodeId, ...]:
+        """Return the target members that wait for the rows of an ordered database."""
+        return tuple(sorted(node for node, waits in self.awaits_rows.items() if waits))
 
     def unsynced(self) -> dict[NodeId, int]:
         """Return how many partitions each target member still has to pull.

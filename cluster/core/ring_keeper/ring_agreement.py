@@ -337,11 +337,13 @@ class RingAgreement:
         *,
         waits_for_disk: bool,
         recovering: int = 0,
+        awaits_rows: bool = False,
     ) -> None:
         """Note how many partitions a member still lacks for the target, and is recovering."""
         now = self._now()
         self.change_driver.progress(epoch, node, boot, unsynced, recovering=recovering, now=now)
         self.change_driver.note_saving(node, now, is_saving=waits_for_disk)
+        self.change_driver.awaits_rows[node] = awaits_rows and unsynced > 0
         if not unsynced:
             self._drive()
 

@@ -329,7 +329,7 @@ class ControlAccess:
             if not ring.confirmed:  # most members have restarted, so that each of them is needed
                 found += [f"no connection to {each.address}: {each.reason}" for each in unreachable]
             return "; ".join(found)
-        return ""
+        return "recovering the rows of ordered databases" if recovery.lacks_rows else ""
 
 
 class ControlApi(ControlAccess):
@@ -698,7 +698,8 @@ class ControlApi(ControlAccess):
             self._node.node_id,
             ring.view,
             {each.id for each in members if each.state == STATE_ALIVE},
-            {peer for peer, partitions in recovery.peers.items() if partitions},
+            {peer for peer, partitions in recovery.peers.items() if partitions}
+            | recovery.awaiting_rows,
             hints.targets,
             wall_ms=self._node.environment.wall_ms(),
             without_room=recovery.without_room,

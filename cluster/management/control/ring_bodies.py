@@ -110,6 +110,7 @@ def _change_body(view: RingView, status: RingStatus) -> dict[str, Any]:
         "driver": status.driver,
         "waits_for": list(status.waits_for),
         "waits_for_disks": list(status.waits_for_disks),
+        "waits_for_rows": list(status.waits_for_rows),
         "stalled_s": int(status.stalled_s),
         "partitions": moving.total(),
         "to_go": sum(left.values()),

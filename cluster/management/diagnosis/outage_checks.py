@@ -2,7 +2,13 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from cluster.core.ring.waiting import STALLED_ADVICE, stalled_text, waiting_advice, waiting_text
+from cluster.core.ring.waiting import (
+    STALLED_ADVICE,
+    rows_text,
+    stalled_text,
+    waiting_advice,
+    waiting_text,
+)
 from cluster.management.diagnosis import advice
 from cluster.management.diagnosis.answers import Answer, ring_text
 from cluster.management.diagnosis.findings import (
@@ -239,6 +245,9 @@ def _change(situation: Situation) -> Finding:
     # Nodes up to 0.9.0 do not report it. A node that has just started reports too little.
     problem = stalled_text(max((change.get("stalled_s", 0) for change in changes), default=0))
     remedy = STALLED_ADVICE
+    rows = sorted({node for change in changes for node in change.get("waits_for_rows", ())})
+    if problem and rows:
+        problem += f", and {rows_text(rows)}"
     if away or disks:
         problem, remedy = waiting_text(away, disks), waiting_advice(away)
     if disks and not away:

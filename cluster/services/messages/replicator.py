@@ -439,6 +439,8 @@ class RecoveryStatus:
         is_too_small: whether this node is undersized and has recently rejected records.
         needing_void: the peers that need the void members back in order to form quorums.
         disk_trouble: why the disk holds up answers; empty if it works or there is none.
+        lacks_rows: whether this node is still recovering the rows of an ordered database.
+        awaiting_rows: the peers that wait for such rows.
     """
 
     recovering: int
@@ -450,6 +452,8 @@ class RecoveryStatus:
     is_too_small: bool = False
     needing_void: frozenset[str] = frozenset()
     disk_trouble: str = ""
+    lacks_rows: bool = False
+    awaiting_rows: frozenset[str] = frozenset()
 
     @property
     def without_quorum(self) -> int:
@@ -460,6 +464,13 @@ class RecoveryStatus:
 @attrs.frozen
 class CheckMemory:
     """Wakes `replicator` to measure memory and evict values, because rows need room."""
+
+
+@attrs.frozen
+class AwaitRows(Request[None]):
+    """Asks `ordered` to answer once this node has the rows that it owns, as of this ring."""
+
+    epoch: int
 
 
 @attrs.frozen

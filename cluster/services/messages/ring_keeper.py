@@ -114,6 +114,8 @@ class TargetProgress:
     """Whether the member has pulled all its partitions but not yet saved them to disk."""
     recovering: int = 0
     """How many of its current replicas cannot vote."""
+    awaits_rows: bool = False
+    """Whether the member waits for the rows of an ordered database."""
 
 
 @attrs.frozen
@@ -140,6 +142,8 @@ class RingStatus:
     """Ids of target members that must save their replicas to disk before the change can end."""
     stalled_s: float = 0.0
     """During a ring change, the time since any member last reported progress."""
+    waits_for_rows: tuple[str, ...] = ()
+    """Ids of target members that wait for the rows of an ordered database."""
 
 
 @attrs.frozen

@@ -61,7 +61,7 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> BuiltRepl
     links = PeerLinks(coordinator, node.trace)
 
     # Components that maintain the local replicas.
-    readiness = Readiness(coordinator, voting, options.on_serving)
+    readiness = Readiness(coordinator, voting, dispatcher.recovery.rows, options.on_serving)
     recovering = ReplicaRecovery(node, dispatcher, links, on_change=readiness.check, journal=ledger)
     decisions = recovering.decisions  # shared, since an actor has only one `SumsDue` timer
     memory = MemoryManager(

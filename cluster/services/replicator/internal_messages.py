@@ -1,4 +1,4 @@
-"""The messages that the replicator sends itself. All but `FollowerGone` come from timers.
+"""The messages that the replicator sends itself. Most come from timers.
 
 Traces and timer keys identify a message by the `__name__` of its class. The names in traces are a
 released interface, so `_traced_as` sets each class's `__name__` to its released name.
@@ -120,6 +120,13 @@ class FollowerGone:
     session: "Ref[SendInvalidations]"
 
 
+@attrs.frozen
+class RowsArrived:
+    """This node has the rows of the ordered databases that it owns in the ring of this epoch."""
+
+    epoch: int
+
+
 InternalMessage: TypeAlias = (
     TickDue
     | JournalAnswerDue
@@ -137,5 +144,6 @@ InternalMessage: TypeAlias = (
     | StrayWritesDue
     | InvalidationsDue
     | FollowerGone
+    | RowsArrived
     | SumsDue
 )

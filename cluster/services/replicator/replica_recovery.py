@@ -48,9 +48,11 @@ from cluster.services.replicator.internal_messages import (
     FreeDroppedDue,
     OwnerWaitEnded,
     RecoveryReportsDue,
+    RowsArrived,
     StrayWritesDue,
     VoidCheckDue,
 )
+from cluster.services.replicator.row_waiter import RowWaiter
 from cluster.services.timer import Timer
 from cluster.services.vocabulary import Decision
 from cluster.wire.messages import ToPeer
@@ -90,7 +92,13 @@ _COUNTERS: Final = {
 VOID_CHECK_S: Final = 1.0
 
 RecoveryTimer: TypeAlias = (
-    VoidCheckDue | RecoveryReportsDue | FreeDroppedDue | StrayWritesDue | OwnerWaitEnded | SumsDue
+    VoidCheckDue
+    | RecoveryReportsDue
+    | FreeDroppedDue
+    | StrayWritesDue
+    | OwnerWaitEnded
+    | RowsArrived
+    | SumsDue
 )
 
 
@@ -146,6 +154,7 @@ class ReplicaRecovery:
         self._wait_timer: Final = Timer(OwnerWaitEnded())
         self._void_timer: Final = Timer(VoidCheckDue())
         self._report_timer: Final = Timer(RecoveryReportsDue())
+        self._row_waiter: Final = RowWaiter(node, self.recovery.rows)
         self._rebalancer: Ref[PullPartitions] | None = None
         self._is_late = False
         """Whether buggify has delayed the next reports to peers."""
@@ -341,11 +350,20 @@ class ReplicaRecovery:
         node, boot = self._coordinator.settings.node_id, self._coordinator.settings.boot
         # The announcer's count includes replicas that have been pulled but are not yet on disk.
         unsynced = self.recovery.announcer.unsynced.bit_count()
-        waits_for_disk = unsynced > 0 and not self.voting.unsynced
-        recovering = self.voting.recovering_count
+        waits_for_disk = self.recovery.announcer.unsaved > 0 and not self.voting.unsynced
+        recovering, awaits_rows = self.voting.recovering_count, self.recovery.rows.are_awaited
         self._forward_progress(
-            TargetProgress(view.epoch, node, boot, unsynced, waits_for_disk, recovering)
+            TargetProgress(
+                view.epoch, node, boot, unsynced, waits_for_disk, recovering, awaits_rows
+            )
         )
+
+    def on_rows(self, message: RowsArrived) -> None:
+        """Report that the rows of the ordered databases no longer hold anything up."""
+        self._row_waiter.on_arrived(message)
+        self.recovery.announcer.note_change()
+        self._tell_progress()
+        self._on_change()
 
     def _forward_progress(self, progress: TargetProgress) -> None:
         """Send a node's progress to the ring keeper if it has changed."""
@@ -468,6 +486,10 @@ class ReplicaRecovery:
                 node for node, needs in self.recovery.peer_news.needs_void.items() if needs
             ),
             disk_trouble="" if disk is None else disk.trouble(),
+            lacks_rows=self.recovery.rows.are_recovering,
+            awaiting_rows=frozenset(
+                node for node, waits in self.recovery.peer_news.awaits_rows.items() if waits
+            ),
         )
 
     def _recovering_at_peers(self) -> dict[str, int]:
@@ -534,7 +556,15 @@ class ReplicaRecovery:
             recovering = int.from_bytes(report.warming, "little").bit_count()
             node, boot = batch.sender, batch.boot
             self._forward_progress(
-                TargetProgress(report.epoch, node, boot, unsynced, waits_for_disk, recovering)
+                TargetProgress(
+                    report.epoch,
+                    node,
+                    boot,
+                    unsynced,
+                    waits_for_disk,
+                    recovering,
+                    report.awaits_rows,
+                )
             )
 
     def _report_superseded(self, ctx: Context[RecoveryTimer], peer: str) -> None:
@@ -563,6 +593,7 @@ class ReplicaRecovery:
         """At the end of a batch, send or schedule any pending reports to peers."""
         announcer = self.recovery.announcer
         announcer.refresh()
+        self._row_waiter.check(ctx)
         self._save_soon()
         due = announcer.wake_at
         if due is None:

@@ -76,6 +76,7 @@ from cluster.services.replicator.internal_messages import (
     PopularityReportDue,
     PurgeDue,
     RecoveryReportsDue,
+    RowsArrived,
     StrayWritesDue,
     TickDue,
     VoidCheckDue,
@@ -268,6 +269,8 @@ class Replicator(Behaviour[ReplicatorMessage]):
                 parts.recovering.check_void_members(ctx)
             case OwnerWaitEnded():
                 parts.recovering.end_wait_for_owners()
+            case RowsArrived():
+                parts.recovering.on_rows(message)
             case SumsDue():
                 parts.recovering.decisions.on_due(ctx)
 

@@ -258,6 +258,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
             obstacle=self._core.why_no_ring(),
             waits_for_disks=change_driver.waits_for_disks(ctx.now()),
             stalled_s=change_driver.stalled_s(ctx.now()),
+            waits_for_rows=change_driver.waits_for_rows(),
         )
 
     def _on_request(self, ctx: _Context, request: ChangeRing | CancelChange | ReturnToRing) -> None:
@@ -294,6 +295,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
             said.unsynced,
             waits_for_disk=said.waits_for_disk,
             recovering=said.recovering,
+            awaits_rows=said.awaits_rows,
         )
 
     def _on_ring(self, message: RingHeard) -> None:

@@ -64,7 +64,7 @@ class Announcements:
         self._unsynced = self._epoch = 0
         self._disk: DiskNews | None = None
         self._memory_bytes = 0
-        self._needs_void = False
+        self._needs_void = self._awaits_rows = False
         self._boots: list[tuple[NodeId, BootId]] = []
         self._since: dict[tuple[NodeId, BootId], int] = {}
         """The version in which each (node, boot) pair first appeared."""
@@ -99,6 +99,7 @@ class Announcements:
         memory_bytes: int = 0,
         *,
         needs_void: bool = False,
+        awaits_rows: bool = False,
     ) -> None:
         """Set this node's state. If it has changed, schedule an announcement to all peers.
 
@@ -111,6 +112,7 @@ class Announcements:
             disk: the state of this node's journal, or None if it has none.
             memory_bytes: this node's memory size; see `memory_sizes`.
             needs_void: see `WarmBits`.
+            awaits_rows: see `WarmBits`.
         """
         before = (
             self.bits,
@@ -119,8 +121,9 @@ class Announcements:
             self._disk,
             self._memory_bytes,
             self._needs_void,
+            self._awaits_rows,
         )
-        is_same = (bits, boots, epoch, disk, memory_bytes, needs_void) == before
+        is_same = (bits, boots, epoch, disk, memory_bytes, needs_void, awaits_rows) == before
         if is_same and unsynced == self._unsynced:
             return
         self._version += 1
@@ -133,6 +136,7 @@ class Announcements:
         self.bits, self._boots = bits, boots
         self._unsynced, self._epoch, self._disk = unsynced, epoch, disk
         self._memory_bytes, self._needs_void = memory_bytes, needs_void
+        self._awaits_rows = awaits_rows
         for node, peer in self._peers.items():
             if peer.is_up:
                 self.behind[node] = peer
@@ -184,6 +188,7 @@ class Announcements:
             self._memory_bytes,
             needs_void=self._needs_void,
             evicts=self._evicts,
+            awaits_rows=self._awaits_rows,
         )
 
     def on_heard(self, node: NodeId, boot: BootId, message: WarmBitsHeard) -> None:

@@ -13,6 +13,7 @@ from cluster.core.messages.transfer import WarmBits, WarmBitsHeard
 from cluster.core.owners.memory_sizes import MemorySizes
 from cluster.core.owners.voting_replicas import VotingReplicas
 from cluster.core.replicator.recovery.announcements import Announcements
+from cluster.core.replicator.recovery.awaited_rows import AwaitedRows
 from cluster.core.replicator.recovery.counters import RecoveryCounters
 from cluster.core.replicator.recovery.disk_recovery import DiskRecovery
 from cluster.core.replicator.requests.coordinator import Coordinator
@@ -32,6 +33,7 @@ class Announcer:
         coordinator: Coordinator,
         disk: DiskRecovery | None,
         sizes: MemorySizes,
+        rows: AwaitedRows,
         counters: RecoveryCounters,
     ) -> None:
         self._voting: Final = voting
@@ -39,6 +41,7 @@ class Announcer:
         self._routes: Final = coordinator.routes
         self._disk: Final = disk
         self._sizes: Final = sizes
+        self._rows: Final = rows
         self._counters: Final = counters
         evicts = coordinator.settings.evicts and coordinator.settings.memory_max > 0
         self._announcements: Final = Announcements(evicts=evicts)
@@ -94,14 +97,20 @@ class Announcer:
                 disk=None if self._disk is None else self._disk.news(),
                 memory_bytes=self._sizes.own_bytes,
                 needs_void=self._needs_void,
+                awaits_rows=self._rows.are_awaited,
             )
             self._informed = self._announcements.informed()
         self._is_peer_behind = bool(self._announcements.behind)
 
     @property
     def unsynced(self) -> int:
-        """The target table's partitions that are incomplete, either in memory or on disk."""
-        return self._voting.unsynced | (0 if self._disk is None else self._disk.unsaved_for_target)
+        """The target table's partitions that are incomplete, in memory, on disk or in rows."""
+        return self._voting.unsynced | self.unsaved | self._rows.unsynced
+
+    @property
+    def unsaved(self) -> int:
+        """The target table's partitions that are not on disk yet."""
+        return 0 if self._disk is None else self._disk.unsaved_for_target
 
     def unheard_boots(self, node: NodeId) -> list[tuple[NodeId, BootId]]:
         """Return the boots that an answer to a peer must carry, or [] if it is `informed`."""

@@ -21,6 +21,7 @@ from cluster.core.owners.local_replicas import bitmap
 from cluster.core.owners.memory_sizes import MemorySizes
 from cluster.core.owners.voting_replicas import PulledFrom, VotingReplicas, VotingRule, bits_of
 from cluster.core.replicator.recovery.announcer import Announcer
+from cluster.core.replicator.recovery.awaited_rows import AwaitedRows
 from cluster.core.replicator.recovery.clock_trust import ClockTrust
 from cluster.core.replicator.recovery.counters import RecoveryCounters
 from cluster.core.replicator.recovery.disk_recovery import DiskRecovery
@@ -67,6 +68,7 @@ class Recovery:
         receiver: merges the pages that this node pulls.
         judge: decides whether a pulled replica is complete, and tracks possible data loss.
         giver: builds the pages that other owners pull.
+        rows: tracks the rows of ordered databases that this node waits for.
         announcer: announces this node's state to its peers.
         peer_news: tracks the peers' announcements.
         stray_writes: forwards the writes that this node accepted as part of a separate cluster.
@@ -93,7 +95,10 @@ class Recovery:
         self.receiver: Final = PageReceiver(coordinator, self.counters)
         self.judge: Final = ReplicaJudge(voting, coordinator, self.disk, self.counters)
         self.giver: Final = PageGiver(voting, coordinator, self.disk, self.counters)
-        self.announcer: Final = Announcer(voting, coordinator, self.disk, self.sizes, self.counters)
+        self.rows: Final = AwaitedRows(settings.node_id, voting, self._table)
+        self.announcer: Final = Announcer(
+            voting, coordinator, self.disk, self.sizes, self.rows, self.counters
+        )
         self.peer_news: Final = PeerNews(coordinator, self.counters)
         self.stray_writes: Final = StrayWrites(coordinator, self.counters)
         self.attempt = 0
@@ -132,6 +137,7 @@ class Recovery:
             self.receiver.start_over(view.epoch)
             if isinstance(self._table, EvictingTable):
                 self._table.watermarks.lacking = self._voting.incomplete & ~self._restored
+        self.rows.enter_ring(view)
         self.announcer.enter_ring(view)
         self._discard_superseded()
         self.compare_sizes()
@@ -372,6 +378,7 @@ class Recovery:
     def _publish_replicas(self) -> None:
         """Propagate the replicas' current state to the announcer, the table and the routes."""
         voting = self._voting
+        self.rows.follow_replicas()
         self.announcer.note_change()
         # A replica that has just gained its vote cannot know which writes were overwritten earlier.
         overwritten = self._table.overwritten

@@ -105,7 +105,8 @@ export function changeProgress(change) {
   const comparisons = change.to_go - change.moves_to_go;
   const rest = comparisons ? ` ${counted(comparisons, "other replica")} must still be compared.` : "";
   const waits = change.waits_for.length ? ` It is waiting for ${change.waits_for.join(", ")}, which cannot be reached.`
-    : change.waits_for_disks?.length ? ` It is waiting for the disk of ${change.waits_for_disks.join(", ")}.` : "";
+    : change.waits_for_disks?.length ? ` It is waiting for the disk of ${change.waits_for_disks.join(", ")}.`
+    : change.waits_for_rows?.length ? ` The ordered databases are being copied to ${change.waits_for_rows.join(", ")}.` : "";
   const bar = element("progress", { max: change.moves || 1, value: done, "aria-label": "Replicas that have moved" });
   return [
     element("h2", {}, `Ring change in progress: ${change.text}`),
