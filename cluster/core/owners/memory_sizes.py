@@ -69,6 +69,10 @@ class MemorySizes:
         self._peers[node], self._evicts[node] = size_bytes, evicts
         return has_changed
 
+    def size_of(self, node: NodeId) -> int | None:
+        """Return a node's size, or None if it has not reported one."""
+        return self.own_bytes if node == self._own else self._peers.get(node)
+
     def follow_peers(self, view: RingView, reachable: Iterable[NodeId], now: float) -> None:
         """Track which members are unreachable, and which have been so long enough to be gone."""
         members = {each.id for each in view.members}

@@ -151,7 +151,7 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> BuiltRepl
         journal=journal,
     )
     actor = Replicator(node, coordinator, parts)
-    rows = RowAccount(replicas, node.refs.replicator, options.machine)
+    rows = RowAccount(replicas, dispatcher.recovery.sizes, node.refs.replicator, options.machine)
     return BuiltReplicator(actor, ReplicaReader(coordinator, metrics, ledger, rows), flush_answers)
 
 

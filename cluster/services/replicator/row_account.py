@@ -7,7 +7,7 @@ these methods directly. That is safe because the replicator's handlers never awa
 from typing import Final
 
 from actors import Ref
-from cluster.core.owners.memory_sizes import UNLIMITED_BYTES
+from cluster.core.owners.memory_sizes import UNLIMITED_BYTES, MemorySizes
 from cluster.core.replicator.own_replicas import OwnReplicas
 from cluster.core.storage.memory.sizing import MachineMemory, records_within
 from cluster.services.messages.replicator import CheckMemory
@@ -17,9 +17,14 @@ class RowAccount:
     """Implements `redis.core.ordered.runtime.memory.RowMemory`, which describes the methods."""
 
     def __init__(
-        self, replicas: OwnReplicas, replicator: Ref[CheckMemory], machine: MachineMemory | None
+        self,
+        replicas: OwnReplicas,
+        sizes: MemorySizes,
+        replicator: Ref[CheckMemory],
+        machine: MachineMemory | None,
     ) -> None:
         self._replicas: Final = replicas
+        self.size_of: Final = sizes.size_of
         self._replicator: Final = replicator
         self._machine: Final = machine
 
@@ -46,7 +51,9 @@ class RowAccount:
         """Return how many more bytes of rows fit."""
         if (limit := self._replicas.memory_limit) is not None:
             return limit.room_for_rows
-        if self._machine is None:
-            return UNLIMITED_BYTES
-        free_bytes = records_within(self._machine.spare().above_reserve)
-        return max(free_bytes + self._replicas.table.page_bytes, 0)
+        return records_within(self.free_bytes()) + self._replicas.table.page_bytes
+
+    def free_bytes(self) -> int:
+        """Return how much more the process may allocate."""
+        machine = self._machine
+        return UNLIMITED_BYTES if machine is None else max(machine.spare().above_reserve, 0)

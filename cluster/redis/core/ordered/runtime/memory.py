@@ -1,11 +1,11 @@
 """How the ordered databases share the memory limit of their node (`storage.memory.limit`)."""
 
 from collections.abc import Callable
-from typing import Final
 
 import attrs
 
-UNLIMITED_BYTES: Final = 1 << 62
+from cluster.core.owners.memory_sizes import UNLIMITED_BYTES
+from cluster.core.types import NodeId
 
 
 @attrs.frozen
@@ -19,9 +19,14 @@ class RowMemory:
             undersized node does. It never reports that it is full, so the other owners continue.
         room_bytes: returns how many more bytes of rows fit, once cached values have been evicted
             and the pages of release 0.10.0 removed.
+        size_of: returns a node's `--memory-max`, or else the highest that fits its machine; None
+            if that is unknown.
+        free_bytes: returns how much more the process may allocate without using its reserve.
     """
 
     note_use: Callable[[int], None] = lambda _: None
     is_full: Callable[[], bool] = lambda: False
     is_overrun: Callable[[], bool] = lambda: False
     room_bytes: Callable[[], int] = lambda: UNLIMITED_BYTES
+    size_of: Callable[[NodeId], int | None] = lambda _: None
+    free_bytes: Callable[[], int] = lambda: UNLIMITED_BYTES
