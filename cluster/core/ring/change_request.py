@@ -76,6 +76,12 @@ class NodeReport:
     memory_bytes: int = 0
     """Memory used by those keys and records."""
 
+    database_bytes: Mapping[int, int] = attrs.field(factory=dict)
+    """Memory used by each ordered database that the node holds."""
+
+    size_bytes: int = 0
+    """The node's memory limit, or else the highest one that fits its machine; 0 if unknown."""
+
     memory_max_bytes: int = 0
     """The node's memory limit; 0 if it has none."""
 

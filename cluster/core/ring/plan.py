@@ -6,7 +6,7 @@ overridden: data loss with `accept_data_loss`, and fewer replicas or evictions w
 
 Replica counts are exact, because they follow from the two tables. Byte counts are estimates,
 because sizes are not tracked per partition. However, partitions are random samples of the keys, so
-they all have about the same size.
+they all have about the same size. Ordered databases are not divided, so they are counted whole.
 """
 
 from collections import Counter
@@ -14,6 +14,7 @@ from collections.abc import Callable, Collection, Sequence
 
 import attrs
 
+from cluster.core.reserved_keys import DATABASES, register_key
 from cluster.core.ring.change_request import (
     ChangeRefusedError,
     ChangeRequest,
@@ -381,11 +382,33 @@ def _costs(changing: RingView, loads: tuple[NodeLoad, ...], reports: Reports) ->
         )
     replica_bytes = _per_replica(changing, reports, _memory_bytes)
     for load in loads:
-        limit = reports[load.node].memory_max_bytes if load.node in reports else 0
-        needed = round(load.replicas_after * replica_bytes)
-        if 0 < limit < needed and load.receives:
+        if load.node not in reports:
+            continue
+        report = reports[load.node]
+        row_bytes, gains_rows = _rows_after(changing, load.node, reports)
+        needed = round(load.replicas_after * replica_bytes) + row_bytes
+        if gains_rows and 0 < report.size_bytes < row_bytes:
+            warnings.append(
+                f"{load.node} would need about {row_bytes} bytes of memory for ordered databases, "
+                f"which each owner holds whole, but has room for {report.size_bytes}: give it "
+                "more memory first"
+            )
+        elif 0 < report.memory_max_bytes < needed and load.receives:
             warnings.append(
                 f"{load.node} would need about {needed} bytes of memory, above its --memory-max of "
-                f"{limit}, so that keys would be evicted: raise it first"
+                f"{report.memory_max_bytes}, so that keys would be evicted: raise it first"
             )
     return tuple(warnings)
+
+
+def _rows_after(changing: RingView, node: NodeId, reports: Reports) -> tuple[int, bool]:
+    """Return the size of a node's ordered databases after the change, and whether it gains one."""
+    assert changing.target_table is not None, "a change has a target"
+    total_bytes, gains = 0, False
+    for database in DATABASES:
+        partition = changing.partition_of(register_key(database))
+        if node in changing.target_table.rows[partition]:
+            size_bytes = max(each.database_bytes.get(database, 0) for each in reports.values())
+            total_bytes += size_bytes
+            gains |= size_bytes > 0 and node not in changing.table.rows[partition]
+    return total_bytes, gains

@@ -9,6 +9,7 @@ from cluster.core.owners.memory_sizes import MemorySizes
 from cluster.core.owners.voting_replicas import PulledFrom, VotingReplicas, VotingRule
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.recovery.announcer import Announcer
+from cluster.core.replicator.recovery.awaited_rows import AwaitedRows
 from cluster.core.replicator.recovery.counters import RecoveryCounters
 from cluster.core.replicator.recovery.page_giver import PageGiver
 from cluster.core.replicator.recovery.page_receiver import PageReceiver
@@ -50,7 +51,8 @@ def test_an_overtaken_announcement_is_confirmed_and_changes_no_route(coordinator
 
 
 def test_no_peer_counts_as_informed_between_a_change_and_the_refresh(voting, coordinator):
-    announcer = Announcer(voting, coordinator, None, MemorySizes("n1", 0), RecoveryCounters())
+    rows = AwaitedRows("n1", voting, coordinator.replicas.table)
+    announcer = Announcer(voting, coordinator, None, MemorySizes("n1", 0), rows, RecoveryCounters())
     announcer.peer_up("n2", 1)
     announcer.refresh()
     ((_, told),) = announcer.due()

@@ -8,18 +8,20 @@ from cluster.services.replicator.messaging.readiness import Readiness
 def test_a_node_reports_once_that_it_has_quorums_and_replicas():
     settings = SimpleNamespace(node_id="n1")
     coordinator = SimpleNamespace(settings=settings)
-    voting = SimpleNamespace()
+    voting, rows = SimpleNamespace(), SimpleNamespace()
     reports = []
-    readiness = Readiness(coordinator, voting, lambda: reports.append("serving"))
-    for has_quorums, recovering_bits, void, reports_so_far in [
-        (True, 1, (), 0),
-        (False, 0, (), 0),
-        (True, 0, ("n1",), 0),
-        (True, 0, ("n2",), 1),
-        (True, 0, (), 1),
+    readiness = Readiness(coordinator, voting, rows, lambda: reports.append("serving"))
+    for has_quorums, recovering_bits, lacks_rows, void, reports_so_far in [
+        (True, 1, False, (), 0),
+        (True, 0, True, (), 0),
+        (False, 0, False, (), 0),
+        (True, 0, False, ("n1",), 0),
+        (True, 0, False, ("n2",), 1),
+        (True, 0, False, (), 1),
     ]:
         coordinator.view = SimpleNamespace(void=void)
         coordinator.serving = has_quorums
         voting.recovering_bits = recovering_bits
+        rows.are_recovering = lacks_rows
         readiness.check()
         assert len(reports) == reports_so_far
