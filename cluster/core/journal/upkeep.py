@@ -9,6 +9,7 @@ interrupts the deletion, the remaining old segments are harmless, because the ne
 rewritten partition as dropped. Any other order could leave a gap, which replay treats as damage.
 """
 
+from collections.abc import Sequence
 from typing import Final, Protocol
 
 import attrs
@@ -99,6 +100,16 @@ def next_partitions(table: Sizes, first: int, records: int) -> range:
     return range(first, end)
 
 
+class OtherSeries(Protocol):
+    """Segments beside the journal, which its status and metrics include."""
+
+    failure: OSError | None
+
+    @property
+    def size_bytes(self) -> int:
+        """Their total size."""
+
+
 @attrs.define(eq=False)
 class Upkeep:
     """Tracks the segments of one journal. This state survives a crash of the journal actor.
@@ -117,6 +128,7 @@ class Upkeep:
         quarantined_bytes: size of the quarantined files.
         has_void_journal: whether the journal from before the node became void is in quarantine.
         saved: the last report.
+        others: the other series on the disk.
     """
 
     sizes: dict[int, int]
@@ -132,11 +144,17 @@ class Upkeep:
     quarantined_bytes: int = 0
     has_void_journal: bool = False
     saved: ChangesSaved = attrs.field(factory=ChangesSaved)
+    others: Sequence[OtherSeries] = ()
 
     @property
     def bytes(self) -> int:
         """Total size of all segments."""
         return sum(self.sizes.values())
+
+    @property
+    def total_bytes(self) -> int:
+        """Like `bytes`, but with the other series."""
+        return self.bytes + sum(each.size_bytes for each in self.others)
 
     def is_full(self, number: int) -> bool:
         """Return whether a segment has reached its maximum size."""

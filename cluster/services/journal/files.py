@@ -25,6 +25,8 @@ from cluster.services.journal.paged_file import PIECE_BYTES, PagedFile
 from cluster.services.journal.syncing import open_synced, sync_directory, sync_file
 from cluster.unix import require_unix
 
+JOURNAL: Final = "journal"
+"""The name of the journal's own series."""
 OLD: Final = ".old"
 """The suffix of quarantined files."""
 DAMAGED: Final = ".damaged"
@@ -109,7 +111,7 @@ class Directory:
         """Create the directory if there is none, and lock it."""
         require_unix("--data-dir")
         self._path: Final = Path(path).absolute()
-        self._series = "journal"
+        self._series = JOURNAL
         self.disk_s = 0.0
         try:
             create_directory(self._path, "--data-dir")

@@ -43,6 +43,7 @@ from cluster.core.journal.upkeep import Upkeep
 from cluster.core.owners.known_boots import saved_rows
 from cluster.core.owners.peer_journals import JournalPosition
 from cluster.core.storage.unsaved import Portion
+from cluster.core.telemetry.metrics import Registry
 from cluster.core.types import COUNTER_BITS
 from cluster.services.decisions import StoryEntry
 from cluster.services.inboxes import ToJournal
@@ -110,6 +111,23 @@ class JournalOptions:
     inherit: Callable[[], FlushAnswers]
 
 
+class DiskCounters:
+    """The metrics that the journal shares with the other series on its disk."""
+
+    def __init__(self, registry: Registry) -> None:
+        self.written: Final = registry.counter(
+            "hypercache_dist_journal_written_bytes_total", "Bytes written to the journal."
+        ).labels()
+        self.sync_s: Final = registry.histogram(
+            "hypercache_dist_journal_sync_seconds",
+            "Journal sync latency.",
+        ).labels()
+        self.failures: Final = registry.counter(
+            "hypercache_dist_journal_failures_total",
+            "Journal disk failures.",
+        ).labels()
+
+
 _Context: TypeAlias = Context[ToJournal]
 
 
@@ -161,9 +179,10 @@ class Journal(Behaviour[ToJournal]):
             "hypercache_dist_journal_behind_seconds",
             "Age of the oldest change that may not be on the disk.",
         ).follow(self._behind_s)
-        registry.gauge("hypercache_dist_journal_bytes", "Size of the journal.").follow(
-            lambda: upkeep.bytes
-        )
+        registry.gauge(
+            "hypercache_dist_journal_bytes",
+            "Size of the journal and the logs of ordered databases.",
+        ).follow(lambda: upkeep.total_bytes)
         registry.gauge(
             "hypercache_dist_journal_damaged",
             "1 if the journal was damaged at startup, so that some records came from other nodes.",
@@ -172,17 +191,7 @@ class Journal(Behaviour[ToJournal]):
             "hypercache_dist_journal_set_aside_bytes",
             "Size of quarantined journal files.",
         ).follow(lambda: upkeep.quarantined_bytes)
-        self._written: Final = registry.counter(
-            "hypercache_dist_journal_written_bytes_total", "Bytes written to the journal."
-        ).labels()
-        self._sync_s: Final = registry.histogram(
-            "hypercache_dist_journal_sync_seconds",
-            "Journal sync latency.",
-        ).labels()
-        self._failed: Final = registry.counter(
-            "hypercache_dist_journal_failures_total",
-            "Journal disk failures.",
-        ).labels()
+        self._counters: Final = DiskCounters(registry)
 
     def _behind_s(self) -> float:
         return max(0.0, self._node.environment.now() - self._upkeep.saved.at)
@@ -215,18 +224,25 @@ class Journal(Behaviour[ToJournal]):
                 if message.question is self._question:  # else it was asked before a crash
                     self._runner.resume(message)
             case GetJournal():
-                status = (
-                    self._behind_s(),
-                    upkeep.bytes,
-                    upkeep.saved.failure,
-                    upkeep.quarantined_bytes,
-                    upkeep.saved.failure and self._remedy,
-                )
-                ctx.answer(message, JournalStatus(*status))
+                ctx.answer(message, self._status())
             case Republish():
                 message.to.tell_control(upkeep.saved)
             case _:
                 assert_never(message)
+
+    def _status(self) -> JournalStatus:
+        upkeep = self._upkeep
+        failure, remedy = upkeep.saved.failure, self._remedy
+        for error in filter(None, (each.failure for each in upkeep.others if not failure)):
+            failure = error.strerror or str(error)
+            remedy = disk_remedy(error.errno, self._node.node_id)
+        return JournalStatus(
+            self._behind_s(),
+            upkeep.total_bytes,
+            failure,
+            upkeep.quarantined_bytes,
+            failure and remedy,
+        )
 
     def _flushes(self, ctx: _Context) -> Steps[None]:
         """Save one flush after the other until the actor stops, and then the rest."""
@@ -321,7 +337,8 @@ class Journal(Behaviour[ToJournal]):
         if is_saved:
             self._on_success(ctx)
             obsolete = upkeep.obsolete(self._options.partitions)
-            if obsolete or upkeep.saved.at >= self._history_until:
+            is_listing_due = upkeep.quarantined_bytes and ctx.now() >= self._listed_at + SIGN_S
+            if obsolete or is_listing_due or upkeep.saved.at >= self._history_until:
                 yield partial(self._delete, ctx, obsolete)
             self._plan_flush(ctx)
 
@@ -471,9 +488,11 @@ class Journal(Behaviour[ToJournal]):
         if not self._number:
             yield self._begin_segment
         data = b"".join([framed(each, upkeep.last_bytes) for each in contents])
-        self._sync_s.observe((yield Append(self._number, upkeep.sizes[self._number], data)))
+        self._counters.sync_s.observe(
+            (yield Append(self._number, upkeep.sizes[self._number], data))
+        )
         upkeep.sizes[self._number] += len(data)
-        self._written.value += len(data)
+        self._counters.written.value += len(data)
 
     @property
     def _next_number(self) -> int:
@@ -541,7 +560,7 @@ class Journal(Behaviour[ToJournal]):
         self._number = 0  # how much of the last segment is on the disk is unknown
         self._failures += 1
         self._is_full = error.errno in {errno.ENOSPC, errno.EDQUOT}
-        self._failed.value += 1
+        self._counters.failures.value += 1
         reason = error.strerror or str(error)
         self._report(failure=reason)
         self._send_report()

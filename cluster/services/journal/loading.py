@@ -26,7 +26,7 @@ from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.storage.table import RecordTable
 from cluster.errors import ConfigError
 from cluster.services.journal.contents import head_of, states_of
-from cluster.services.journal.files import VOID, JournalFiles, old_ending
+from cluster.services.journal.files import JOURNAL, OLD, VOID, JournalFiles, old_ending
 
 FRAMES_AT_ONCE: Final = 16
 """Frames that are replayed before other tasks run: a few milliseconds of work."""
@@ -170,13 +170,18 @@ async def quarantine_journal(journal: LoadedJournal) -> None:
     """Rename all segments, the oldest first, so that the node starts without records.
 
     This is needed once another node has found that the journal is outdated (`peer_journals`). If
-    it is interrupted, other nodes refuse the rest of the journal for the same reason.
+    it is interrupted, other nodes refuse the rest of the journal for the same reason. The other
+    series are just as old, and go first, since only the journal reveals that.
 
     Raises:
         OSError: the disk fails.
     """
     found = journal.found.replay
     boot = 0 if found is None else found.boot
+    others = (await journal.files.last_numbers()).keys() - {JOURNAL}
+    for files in map(journal.files.series, sorted(others)):
+        for number, _ in await files.sizes():
+            await files.quarantine(number, OLD.removeprefix("."))
     for number, _ in await journal.files.sizes():
         await journal.files.quarantine(number, old_ending(boot))
 

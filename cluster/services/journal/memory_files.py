@@ -17,7 +17,7 @@ import attrs
 import trio
 
 from cluster.services.journal.appender import Append, Appender
-from cluster.services.journal.files import DAMAGED, OLD, VOID
+from cluster.services.journal.files import DAMAGED, JOURNAL, OLD, VOID
 
 ALLOCATED_BYTES: Final = 512
 """Like the constant of `frames`, but in proportion to the small tables of simulations."""
@@ -103,7 +103,7 @@ class MemoryFiles:
         """Return the highest number of each series, including quarantined segments."""
         return {
             name: max(numbers)
-            for name, each in {"journal": self, **self.others}.items()
+            for name, each in {JOURNAL: self, **self.others}.items()
             if (numbers := [*each._files, *(number for number, _ in each.aside)])
         }
 

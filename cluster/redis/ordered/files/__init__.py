@@ -1,0 +1,1 @@
+"""Keeps the log of each ordered database on disk, in a series of segments beside the journal."""
