@@ -15,6 +15,7 @@ from cluster.gateway.own_client import ClientStore, OwnDriver
 from cluster.redis.core.commands.answers import Answer, ErrorCause
 from cluster.redis.core.event_setting import setting_of
 from cluster.redis.core.ordered.budget import TRANSACTION_VALUES
+from cluster.redis.core.ordered.log.stored import StoredLog
 from cluster.redis.core.ordered.runtime.host import ScriptCall, ScriptRunner
 from cluster.redis.core.ordered.runtime.limits import OrderedLimits
 from cluster.redis.ordered.actor import OrderedActor
@@ -114,6 +115,7 @@ def ordered_spec(
             raise found
         return found
 
+    logs = dict[int, StoredLog]()
     return ChildSpec(
         "ordered",
         lambda: OrderedActor(
@@ -124,6 +126,7 @@ def ordered_spec(
             partial(list_keys, wiring.node),
             has_port=bool(config.resp_addresses),
             has_lua=find_spec("lupa") is not None,
+            logs=logs,
             event_setting=setting_of(config.notify_keyspace_events or ""),
         ),
         mailbox=MailboxSpec(capacity=MESSAGES_MAX, overflow=Overflow.REJECT),

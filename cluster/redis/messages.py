@@ -11,8 +11,8 @@ from cluster.errors import ClusterError
 from cluster.gateway.topics import AnswerTopic
 from cluster.redis.core.event_setting import EventSetting
 from cluster.redis.core.ordered.events.survey import EventSurvey
-from cluster.redis.core.ordered.head import Head
 from cluster.redis.core.ordered.leading.queues import DatabaseQueues
+from cluster.redis.core.ordered.log.register import Registration
 from cluster.redis.core.ordered.runtime.flows import Absentees, RollCall
 from cluster.redis.core.ordered.transactions import EventsCommitted, Transaction, TransactionOutcome
 from cluster.services.inboxes import StoreToOrdered, StoreToRedisPort
@@ -137,29 +137,8 @@ class RecordFailed:
 
 
 @attrs.frozen
-class ReadHead(Request[Head]):
-    """Asks for the last commit of a database, whose pages then stay for at least `keep_s`.
-
-    A `backup` names itself, and from its second request on its `root`. It ends without `keep_s`.
-    """
-
-    database: int
-    keep_s: float = 0.0
-    backup: str = ""
-    root: bytes = b""
-
-
-@attrs.frozen
-class ReadPages(Request[dict[bytes, bytes]]):
-    """Asks for pages of a database by their ids, for `PageCache.load`; lost ones are left out."""
-
-    database: int
-    ids: Sequence[bytes]
-
-
-@attrs.frozen
-class ListDatabases(Request[list[int]]):
-    """Asks for the numbers of the ordered databases that have ever been used."""
+class ListDatabases(Request[dict[int, Registration]]):
+    """Asks for the registers of the ordered databases that have ever been used."""
 
 
 @attrs.frozen
@@ -209,8 +188,6 @@ ToOrdered: TypeAlias = (
     | RecordFailed
     # Requests.
     | RunTransaction
-    | ReadHead
-    | ReadPages
     | ListDatabases
     | GetQueues
     | ReadEventSetting

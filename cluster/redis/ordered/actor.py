@@ -27,7 +27,10 @@ from cluster.redis.core.ordered.budget import BudgetAccess, LeaderBacklog
 from cluster.redis.core.ordered.chunking import batch_of
 from cluster.redis.core.ordered.confirmations import WARY_S, PopConfirmations
 from cluster.redis.core.ordered.databases import OrderedDatabases
-from cluster.redis.core.ordered.head import VALUE_BYTES_MIN, head_of
+from cluster.redis.core.ordered.log.disk import OpenLogDisk
+from cluster.redis.core.ordered.log.owners import DatabaseOwners, owners_in
+from cluster.redis.core.ordered.log.register import VALUE_BYTES_MIN
+from cluster.redis.core.ordered.log.stored import StoredLog
 from cluster.redis.core.ordered.packing import UnpackError
 from cluster.redis.core.ordered.pieces import name_of
 from cluster.redis.core.ordered.runtime.counts import OrderedCounts
@@ -43,12 +46,10 @@ from cluster.redis.core.ordered.runtime.limits import OrderedLimits
 from cluster.redis.core.ordered.runtime.scheduler import NodeScheduler
 from cluster.redis.core.ordered.sending.pending import PendingTransaction
 from cluster.redis.core.ordered.sending.sender import DatabaseSender
-from cluster.redis.core.ordered.storing import StoreFailedError, used_databases
+from cluster.redis.core.ordered.storing import StoreFailedError
 from cluster.redis.core.ordered.transactions import (
     POPS,
     Ending,
-    Transaction,
-    TransactionKind,
     TransactionOutcome,
 )
 from cluster.redis.messages import (
@@ -63,8 +64,6 @@ from cluster.redis.messages import (
     PopReceipt,
     PortStops,
     ReadEventSetting,
-    ReadHead,
-    ReadPages,
     RecordFailed,
     RunTransaction,
     StoreEventSetting,
@@ -86,6 +85,7 @@ from cluster.services.messages.front_door import CloseSlowClient, Drain, Replies
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.peers import OrderedHeard, PeerDown, PeerProgress, PeersReset, PeerUp
 from cluster.services.messages.replicator import (
+    AwaitRows,
     ClientBatch,
     GetReplicatorStatistics,
     tell_gone,
@@ -105,13 +105,11 @@ CHECK_AFTER_S: Final = 1.0
 SETTLED_EVERY: Final = 16
 """Requests after which the replicator is told which replies have arrived."""
 BUGGIFIED: Final[dict[str, Any]] = {
-    "page_bytes": 200,
-    "checkpoint_bytes": 300,
-    "tail_bytes_max": 1500,
+    "part_bytes": 300,
+    "entries_bytes": 5_000,
     "stored_answer_bytes": 40,
     "slice_steps": 10,
     "copy_bytes": 500,
-    "cache_bytes": 200_000,
     "scripts_bytes": 500,
     "hand_over_commits": 5,
 }
@@ -146,9 +144,11 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         limits: of the databases.
         budget: the node's memory for clients.
         run_script: runs a Lua script.
-        list_keys: for sweeps.
-        has_port: whether this node has a Redis port. If not, it may lack what scripts need.
+        list_keys: finds the pages that earlier releases wrote.
+        has_port: whether this node has a Redis port.
         has_lua: whether it can run scripts.
+        logs: the databases that this node holds. They outlive the actor.
+        open_disk: returns the files of a log; None: the node has no disk.
         event_setting: see `--notify-keyspace-events`.
     """
 
@@ -164,12 +164,17 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         *,
         has_port: bool,
         has_lua: bool,
+        logs: dict[int, StoredLog],
+        open_disk: OpenLogDisk | None = None,
         event_setting: EventSetting = OFF,
     ) -> None:
         self._ring: Final = FollowedRing()
         self._peers: Final = FollowedPeers(node.trace)
         self._has_port: Final = has_port
         self._has_lua: Final = has_lua
+        self._logs: Final = logs
+        self._open_disk: Final = open_disk
+        self._owners: Final[dict[int, DatabaseOwners]] = {}
         self._event_setting: Final = event_setting
         self._events: Final = WaitingEvents()
         self._node: Final = node
@@ -215,7 +220,9 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             clock=environment.now,
             reachable=self._reachable,
             members=self._members,
-            owners_of=self._owners_of,
+            owners=self._owners_of,
+            logs=self._logs,
+            open_disk=self._open_disk,
             wary_until=self._wary_until,
             may_lead=self._may_lead,
             is_degraded=lambda: environment.now() < self._degraded_until,
@@ -292,20 +299,21 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         return self._core.used if self._session_id else {}
 
     def _may_lead(self) -> bool:
-        return self._has_port and not self._is_draining
+        return not self._is_draining
 
     async def started(self, ctx: _Context) -> None:
         """Ask for the peers that can be reached, and for the ring."""
-        self._budget.note_use(0)  # the pages of an earlier incarnation are gone
+        self._budget.note_use(0)  # the work of an earlier incarnation is gone
         self._peers.subscribe(ctx, self._node)
         self._ring.subscribe(ctx, self._node)
         if self._has_port and ctx.incarnation > 1:
             redis_port_ref(self._node).tell_control(TransactionsEnded(None))
         self._check_soon(ctx)
+        if self._logs:
+            self._core.run()
 
     def _check_soon(self, ctx: _Context) -> None:
-        if self._has_port:
-            self._check_timer.restart(ctx, CHECK_AFTER_S)
+        self._check_timer.restart(ctx, CHECK_AFTER_S)
 
     def _on_check(self, ctx: _Context, check: _Check) -> None:
         """Look for databases without a leader, but only if any database may be in use."""
@@ -324,9 +332,10 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         else:
             ctx.start_task(look, name="check")
 
-    def _owners_of(self, key: bytes) -> Sequence[str]:
-        view = self._ring.view
-        return () if view is None or view.is_changing else view.owners_of(key)
+    def _owners_of(self, database: int) -> DatabaseOwners:
+        if database not in self._owners:
+            self._owners[database] = owners_in(self._ring.view, database)
+        return self._owners[database]
 
     def _members(self) -> list[str]:
         ring = (each.id for each in self._ring.view.members) if self._ring.view else ()
@@ -365,12 +374,10 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
                 pass  # Replies were dropped, so their requests time out.
             case RunTransaction():
                 self._on_run(ctx, message)
-            case ReadHead():
-                self._on_read_head(ctx, message)
-            case ReadPages():
-                self._on_read_pages(ctx, message)
             case ListDatabases():
-                self._read(ctx.answer_later(message), used_databases(self._core.common))
+                self._read(ctx.answer_later(message), self._core.registrations())
+            case AwaitRows():
+                self._on_await_rows(ctx, message)
             case GetQueues():
                 self._on_get_queues(ctx, message)
             case ReadEventSetting():
@@ -396,7 +403,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             case DegradedAlone():
                 self._degraded_until = ctx.now() + message.valid_s
             case RingChanged():
-                self._ring.use(message.view)
+                self._on_ring(ctx, message)
             case _Check():
                 self._on_check(ctx, message)
             case PortStops():
@@ -524,26 +531,12 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         for sender in self._used.values():
             sender.drain()
 
-    def _on_read_head(self, ctx: _Context, read: ReadHead) -> None:
-        """Answer with the last commit. For a backup, first ask the leader to keep its pages."""
-        reply = ctx.answer_later(read)
-        flow = self._core.store(read.database).read_head()
-        if not (read.keep_s or read.backup):
-            self._read(reply, flow)
-            return
-
-        def answer(outcome: TransactionOutcome) -> None:
-            if outcome.answers:
-                reply.send(head_of(outcome.answers[0]))
-            else:
-                self._read(reply, flow)
-
-        keep = Transaction((), TransactionKind.KEEP_PAGES, keep_ms=int(1000 * read.keep_s))
-        keep.watched = {read.backup.encode(): read.root} if read.backup else {}
-        self._run_for_asker(RunTransaction(read.database, keep), reply, answer)
-
-    def _on_read_pages(self, ctx: _Context, read: ReadPages) -> None:
-        self._read(ctx.answer_later(read), self._core.store(read.database).load(read.ids))
+    def _on_await_rows(self, ctx: _Context, wait: AwaitRows) -> None:
+        reply, view = ctx.answer_later(wait), self._ring.view
+        if view is None or view.epoch < wait.epoch:
+            reply.fail(Unavailable(f"the ordered databases do not know epoch {wait.epoch} yet"))
+        else:
+            self._read(reply, self._core.wait_until_caught_up(lambda: reply.open))
 
     def _on_get_queues(self, ctx: _Context, get: GetQueues) -> None:
         if get.has_records or self._used:
@@ -594,6 +587,15 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         if up.node_id not in self._reachable:
             self._wary_until[up.node_id] = ctx.now()
         self._reachable[up.node_id] = None
+        if self._session_id:
+            self._core.on_link_changed(up.node_id)
+
+    def _on_ring(self, ctx: _Context, changed: RingChanged) -> None:
+        self._ring.use(changed.view)
+        self._owners.clear()
+        if self._session_id:
+            self._core.on_ring_changed()
+            self._check_soon(ctx)
 
     def _on_down(self, ctx: _Context, node: str, *, has_left: bool = False) -> None:
         """Forget a peer, distrust pops for `WARY_S`, and plan a check of the leaders."""

@@ -10,7 +10,6 @@ from cluster.redis.core.ordered.sending.sender import DatabaseSender
 SCRIPT_MEMORY_S: Final = 60.0
 
 _FAILED: Final = "ordered_failures", "Failed transactions from this node's clients."
-_PAGES: Final = "ordered_pages", "Ordered database pages handled."
 _AHEAD: Final = (
     "ordered_large_answers",
     "Large write replies sent ahead of their commit.",
@@ -52,17 +51,6 @@ _ROWS: Final[Mapping[str, CounterRow]] = {
     "slices": (
         "ordered_slices",
         "Time slices spent executing long commands and scripts.",
-    ),
-    "checkpoints": (
-        "ordered_checkpoints",
-        "Checkpoints of recent commits into pages.",
-    ),
-    "pages_loaded": (*_PAGES, "action", "loaded"),
-    "pages_written": (*_PAGES, "action", "written"),
-    "pages_removed": (*_PAGES, "action", "removed"),
-    "page_reads_repeated": (
-        "ordered_page_reads_repeated",
-        "Page reads retried at a majority because the nearest replica lacked a page.",
     ),
     "refused_full": (
         "ordered_refused_full",

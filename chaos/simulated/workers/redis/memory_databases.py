@@ -185,7 +185,7 @@ class MemoryDatabase:
     def _expire(self) -> None:
         if self.now >= self.expiry_s:  # otherwise an earlier timer has replaced this one
             self.expiry_s = math.inf
-            self._expire_at(self._executor.upkeep(has_time=True))
+            self._expire_at(self._executor.upkeep())
             self._settle()
 
     # ------------------------------------------------------------------ the replica
@@ -219,6 +219,6 @@ class MemoryDatabase:
         lost = [*self.unreplicated]
         if lost:
             self.unreplicated.clear()
-            self._use(Rows(tail=self._replica.tail()))
+            self._use(Rows(self._replica.table.copy()))
             self._expire_at(self.wall_ms)
         return (key for write in lost for key in (write.keys or [b"*"] * write.is_flush))

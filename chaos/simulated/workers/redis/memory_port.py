@@ -233,7 +233,7 @@ class _Store:
         databases = self._server.databases
         if topic == "databases":
             return {"databases": [_totals(n, databases[n].ttls_ms()) for n in sorted(databases)]}
-        used = sum(each.rows.tail_bytes for each in databases.values())
+        used = sum(each.rows.table.size_bytes for each in databases.values())
         limit = max(used - 1, 1) if RefusingState.OOM in self._server.refusals else 0
         ring = {"members": 1, "partitions": 1, "partitions_without_quorum": 0}
         return {"ready": True, "memory_bytes": used, "memory_max": limit, **ring}

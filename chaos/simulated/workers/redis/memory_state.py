@@ -16,6 +16,7 @@ from cluster.redis.core.commands.calls import command_in_script
 from cluster.redis.core.commands.shebang import flags_of
 from cluster.redis.core.commands.table import RedisCommand, Trait
 from cluster.redis.core.event_setting import OFF
+from cluster.redis.core.ordered.log.owners import DatabaseOwners
 from cluster.redis.core.ordered.runtime.counts import OrderedCounts
 from cluster.redis.core.ordered.runtime.host import OrderedHost, ScriptCall
 from cluster.redis.core.ordered.runtime.limits import OrderedLimits
@@ -75,7 +76,7 @@ class MemoryState:
     def _host(self) -> OrderedHost:
         return OrderedHost(
             node=self.name, limits=LIMITS, counts=OrderedCounts(), rng=self.rng,
-            clock=self.environment.now, reachable=(), members=tuple, owners_of=lambda _: (),
+            clock=self.environment.now, reachable=(), members=tuple, owners=lambda _: DatabaseOwners(),
             run_script=self._run_script,
         )  # fmt: skip
 

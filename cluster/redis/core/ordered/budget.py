@@ -1,8 +1,7 @@
 """The part of a node's budget for clients that ordered databases use.
 
-* **Cached pages** of all databases share an eighth of it.
 * **Large work** waits in a `CopyLine`, which has a quarter: the large transactions that the leaders
-  execute, and the large pages that they load.
+  execute.
 * **One transaction** has at most as many bytes as the whole budget has room for with their copies.
 
 Beside that, the transactions of the node's own clients that wait for a leader have at most as many
@@ -22,10 +21,7 @@ COPIES: Final = 4
 """About so many copies of its bytes exist at a node while that works on a transaction."""
 LINE_SHARE: Final = 4
 LINE_BYTES_MAX: Final = 128 << 20
-"""More would be no faster, and would hold up commits and pages on the links between nodes."""
-CACHE_SHARE: Final = 8
-CACHE_BYTES_MIN: Final = 256 * 1024
-"""Each database may cache so much, however small the budget is."""
+"""More would be no faster, and would hold up commits on the links between nodes."""
 TRANSACTION_VALUES: Final = 4
 """A transaction may always have so many values of the largest size."""
 SMALL_BYTES: Final = 16 * 1024
@@ -132,30 +128,11 @@ class CopyLine:
 
 
 class LeaderBudget:
-    """The cached pages and the large work of all databases at one node."""
+    """The large work of all databases at one node."""
 
     def __init__(self, access: BudgetAccess) -> None:
         self._access: Final = access
         self._line: Final = CopyLine()
-        self._cached: Final[dict[int, int]] = {}
-        """The bytes of pages, by database."""
-        self._cached_bytes = 0
-
-    def cache_bytes(self, database: int) -> int:
-        """The bytes that a database may cache: an equal part, or all that the others leave."""
-        share = self._access.size_bytes() // CACHE_SHARE
-        others_bytes = self._cached_bytes - self._cached.get(database, 0)
-        caches = len(self._cached)
-        if database not in self._cached:
-            caches += 1
-        return max(share - others_bytes, share // caches, CACHE_BYTES_MIN)
-
-    def note_cached(self, database: int, size_bytes: int) -> None:
-        """Count the pages that a database has cached now."""
-        self._cached_bytes += size_bytes - self._cached.pop(database, 0)
-        if size_bytes:
-            self._cached[database] = size_bytes
-        self._publish()
 
     def begin_large(self, database: int, size_bytes: int) -> bool:
         """Whether a database may work on so many bytes now. If not, it keeps its place."""
@@ -171,4 +148,4 @@ class LeaderBudget:
         return was_in_line
 
     def _publish(self) -> None:
-        self._access.note_use(self._cached_bytes + self._line.taken_bytes)
+        self._access.note_use(self._line.taken_bytes)

@@ -4,6 +4,7 @@ A message is a packed list whose first item is numbers: its tag, and then its ow
 with three lists of tickets. All other items are transactions or outcomes, each a packed list that
 begins with numbers, too. Messages with tags from `_RELAYED` on follow an empty `WakePops`, and
 those from `_EVENTS` on follow two. These prefixes are reserved, and carry no information.
+The messages of the log have their own encoding, and are never relayed.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -18,6 +19,7 @@ from cluster.core.messages.ordered import OrderedPart
 from cluster.core.telemetry.spans import CONTEXT_BYTES
 from cluster.core.types import NodeId, hash_of
 from cluster.redis.core.commands.answers import ErrorCause, WrittenError
+from cluster.redis.core.ordered.log import messages as log_messages
 from cluster.redis.core.ordered.packing import (
     SIZE_BYTES,
     UnpackError,
@@ -69,6 +71,7 @@ _TAGS: Final[Mapping[type, int]] = {
 """The messages whose fields are numbers or, for `_LISTS`, one list of numbers."""
 _LISTS: Final = WakePops, LeaderProbe, RecordsFailed, RecordsChecked
 _CLASSES: Final[Mapping[int, Any]] = {tag: each for each, tag in _TAGS.items()}
+_LOG_MESSAGES: Final = log_messages.LogMessage
 _IGNORED: Final = packed_numbers((_WAKE,))
 _NUMBERED_BYTES: Final = 16
 """Tag and number of a batch, which the contexts of its spans follow."""
@@ -85,7 +88,12 @@ def batch_of(part: OrderedPart) -> int:
 
 def parts_of(database: int, message: OrderedMessage) -> list[OrderedPart]:
     """Write a message. It is copied only once, since it may have hundreds of megabytes."""
-    pieces = nested_pieces(_items_of(message))
+    if isinstance(message, _LOG_MESSAGES):
+        pieces = [log_messages.written(message)]
+    else:
+        pieces = nested_pieces(_items_of(message))
+    if len(pieces) == 1 and len(data := pieces[0]) <= PART_BYTES:
+        return [OrderedPart(database, hash_of(data), 0, 1, data)]
     parts = [b"".join(pieces)] if sum(map(len, pieces)) <= PART_BYTES else [*_cut(pieces)]
     digest = xxhash.xxh3_64()  # as `hash_of`
     for part in parts:
@@ -184,16 +192,14 @@ def _event_in(data: memoryview) -> KeyEvent:
 
 def _transaction_pieces(each: Transaction) -> list[bytes]:
     more = *divmod(each.place, PLACES_OF_A_LEADER), each.redelivers_tasks
-    numbers = packed_numbers(
-        (each.kind, each.protocol, each.ticket, each.redelivers, each.keep_ms, *more)
-    )
+    numbers = packed_numbers((each.kind, each.protocol, each.ticket, each.redelivers, 0, *more))
     watched = packed([*chain.from_iterable(each.watched.items())])
     return packed_pieces([numbers, watched, packed(each.key_prefixes), *map(packed, each.commands)])
 
 
 def _transaction_in(data: memoryview) -> Transaction:
     numbers, watched, key_prefixes, *commands = unpacked(data)
-    kind, protocol, ticket, redelivers, keep_ms, term, count, tasks, *_ = unpacked_numbers(numbers)
+    kind, protocol, ticket, redelivers, _, term, count, tasks, *_ = unpacked_numbers(numbers)
     pairs = unpacked(bytes(watched))
     return Transaction(
         [unpacked(bytes(each)) for each in commands],
@@ -203,7 +209,6 @@ def _transaction_in(data: memoryview) -> Transaction:
         tuple(unpacked(bytes(key_prefixes))),
         ticket,
         bool(redelivers),
-        keep_ms,
         term * PLACES_OF_A_LEADER + count,
         bool(tasks),
     )
@@ -268,6 +273,8 @@ class PartJoiner:
         if hash_of(data) != part.checksum:
             raise UnpackError("a message does not match its checksum")
         try:
+            if data.startswith(log_messages.MARK):
+                return log_messages.message_in(data)
             return _message_in(unpacked(memoryview(data)))
         except (ValueError, IndexError, TypeError) as error:
             raise UnpackError(f"invalid ordered database message: {error}") from None

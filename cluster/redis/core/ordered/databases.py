@@ -1,6 +1,8 @@
 """All ordered databases at one node. One that no client of the node has used costs nothing."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from itertools import count
+from math import inf
 from typing import Any, Final
 
 from cluster.core.messages.ordered import OrderedPart
@@ -8,27 +10,39 @@ from cluster.core.types import NodeId
 from cluster.redis.core.event_setting import EventSetting
 from cluster.redis.core.ordered.chunking import PartJoiner, parts_of
 from cluster.redis.core.ordered.events.survey import EventSurvey, setting_in_force, survey_events
-from cluster.redis.core.ordered.head import Head
-from cluster.redis.core.ordered.leading.checkpoints import LoadedTree
+from cluster.redis.core.ordered.head import Head, head_of
 from cluster.redis.core.ordered.leading.queues import SEARCH_S, DatabaseQueues, QueueWatch
 from cluster.redis.core.ordered.leading.shared import SharedLeaderState
+from cluster.redis.core.ordered.log.entries import Position
+from cluster.redis.core.ordered.log.messages import (
+    AskToLead,
+    LogAppend,
+    LogCopy,
+    LogMessage,
+    LogStatus,
+    LogSurvey,
+)
+from cluster.redis.core.ordered.log.register import Registration
+from cluster.redis.core.ordered.log.replication import Replication
+from cluster.redis.core.ordered.log.reports import ReplicaState
+from cluster.redis.core.ordered.migration.old_pages import old_head_of
+from cluster.redis.core.ordered.rows import Rows
 from cluster.redis.core.ordered.runtime.flows import Flow, answer_in
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import NodeScheduler
 from cluster.redis.core.ordered.runtime.tracing import CommitTracer
 from cluster.redis.core.ordered.sending.checks import CHECK_S
+from cluster.redis.core.ordered.sending.pending import PendingTransaction
 from cluster.redis.core.ordered.sending.relays import DIRECT
 from cluster.redis.core.ordered.sending.sender import DatabaseSender
 from cluster.redis.core.ordered.storing import (
-    DatabaseStore,
     EventSettingStore,
     StoreFailedError,
-    recent_heads,
-    register_key,
-    used_databases,
+    recent_registrations,
 )
 from cluster.redis.core.ordered.transactions import (
     CheckRecords,
+    Ending,
     EventsCommitted,
     LeaderProbe,
     LeaderProbed,
@@ -36,8 +50,17 @@ from cluster.redis.core.ordered.transactions import (
     NotLeading,
     OrderedMessage,
     Relayed,
+    Transaction,
     TransactionBatch,
+    TransactionKind,
+    TransactionOutcome,
 )
+
+CAUGHT_UP_S: Final = 0.05
+LOOKS: Final = 20
+"""How often `wait_until_caught_up` looks. After so many looks, it checks the leaders again."""
+
+_NEVER_RELAYED: Final = LogMessage | Relayed
 
 
 class OrderedDatabases:
@@ -47,6 +70,7 @@ class OrderedDatabases:
         scheduler: takes the time and the replies of the store, and has the requests to it.
         common: runs the flows that no sender or leader has, such as reads for backups and reports.
         used: the databases that clients of this node have used, or that it may have to lead.
+        replicas: the logs that this node has or had.
     """
 
     def __init__(self, host: OrderedHost) -> None:
@@ -54,12 +78,16 @@ class OrderedDatabases:
         self._host: Final = host
         self.scheduler: Final = NodeScheduler(host.clock, host.limits.timeout_s, tracer)
         self.common: Final = self.scheduler.new_scheduler()
-        self._shared: Final = SharedLeaderState(self.common, host, tracer)
+        self._shared: Final = SharedLeaderState(self.scheduler, host, tracer)
+        self.inspections: Final = self._shared.inspections
+        self.replicas: Final = self._shared.replicas
         self.used: Final[dict[int, DatabaseSender]] = {}
         self._joiner: Final = PartJoiner()
         self._search: Flow[None] | None = None
-        self._leaderless: Final[dict[int, tuple[Head, QueueWatch]]] = {}
+        self._leaderless: Final[dict[int, tuple[Position, QueueWatch]]] = {}
         """The databases without a leader whose queues this node reports."""
+        for database in [*host.logs]:
+            self._shared.replica(database)
 
     def sender(self, database: int) -> DatabaseSender:
         """The part of this node in a database."""
@@ -68,9 +96,52 @@ class OrderedDatabases:
             self.used[database] = DatabaseSender(scheduler, self._host, self._shared, database)
         return self.used[database]
 
-    def store(self, database: int) -> DatabaseStore:
-        """The flows that read and write the register and the pages of a database."""
-        return DatabaseStore(self.common, self._host, database)
+    def registrations(self) -> Flow[dict[int, Registration]]:
+        """The registers of all databases that were ever used; raises `StoreFailedError`."""
+        return recent_registrations(self.common, self._host)
+
+    def _replication(self, database: int) -> Replication | None:
+        sender = self.used.get(database)
+        return sender.leader.replication if sender and sender.leader else None
+
+    def states(self) -> list[ReplicaState]:
+        """The state of each database that this node holds or follows."""
+        states = []
+        for database, replica in sorted(self.replicas.items()):
+            owners, leading = self._host.owners(database).everyone, self._replication(database)
+            if replica.log.origin or (replica.leader and self._host.node in owners):
+                is_followed = leading or replica.leader in self._host.reachable
+                state = ReplicaState(
+                    database=database,
+                    leader=replica.leader if is_followed else "",
+                    term=replica.promised,
+                    position=replica.log.last,
+                    owners=owners,
+                    members=replica.members,
+                    memory_bytes=replica.memory_bytes,
+                    is_caught_up=replica.is_caught_up,
+                    disk_failure=replica.disk_failure,
+                    lags=leading.lags() if leading else (),
+                )
+                states.append(state)
+        return states
+
+    def wait_until_caught_up(self, is_wanted: Callable[[], bool]) -> Flow[None]:
+        """Wait until `Replica.is_caught_up` holds for each log of which this node is an owner."""
+        host = self._host
+
+        def behind() -> list[int]:
+            owned = (x for x in logs if host.node in host.owners(x).everyone)
+            return [x for x in owned if not self._shared.replica(x).is_caught_up]
+
+        found = yield from self._registrations_once_readable()
+        logs = [database for database, each in found.items() if each.members]
+        for looks in count():
+            if not (behind() and is_wanted()):
+                return
+            for database in () if looks % LOOKS else behind():
+                self.sender(database).checks.schedule()
+            yield from self.common.sleep(CAUGHT_UP_S)
 
     def event_setting(self) -> Flow[EventSetting]:
         """The setting of keyspace events; raises `StoreFailedError`, as the next two do."""
@@ -82,36 +153,51 @@ class OrderedDatabases:
 
     def survey_events(self) -> Flow[EventSurvey]:
         """The state of the keyspace events in all databases."""
-        return survey_events(self.common, self._host)
+        return survey_events(self.common, self._host, self._read_head)
+
+    def _read_head(self, database: int, registration: Registration) -> Flow[Head]:
+        if not registration.members:
+            return old_head_of(registration.old_head).head
+        outcomes = list[TransactionOutcome]()
+
+        def end(outcome: TransactionOutcome) -> None:
+            outcomes.append(outcome)
+            self.common.nudge()
+
+        read = Transaction((), TransactionKind.READ_HEAD)
+        self.sender(database).submit(PendingTransaction(read, end))
+        yield from self.common.wait_for(lambda: outcomes, inf)
+        if outcomes[0].ending is not Ending.DONE:
+            raise StoreFailedError(b"".join(outcomes[0].answers).decode(errors="replace"))
+        return head_of(outcomes[0].answers[0])
 
     def queues(self) -> Flow[list[DatabaseQueues]]:
         """The queues of the databases that this node reports; raises `StoreFailedError`."""
         found = list[DatabaseQueues]()
         until = self.scheduler.now + SEARCH_S
-        for database, head in (yield from recent_heads(self.common, self._host)).items():
+        for database, registration in (yield from self.registrations()).items():
             known = self._leaderless.pop(database, None)
-            if self._reporter_of(database, head) != self._host.node:
+            if self._reporter_of(database, registration) != self._host.node:
                 continue
             leader = self.used[database].leader if database in self.used else None
-            look = leader.queues(until) if leader and head.leader == self._host.node else None
-            if look is None:
-                if known is None or known[0] != head:
-                    tree = LoadedTree(
-                        self.common, self._host, self._shared, self.store(database), head
-                    )
-                    known = head, QueueWatch(self.common, database, tree)
-                self._leaderless[database] = known
-                _, watch = known
-                found.append((yield from watch.look(None, until)))
-                watch.close()  # it remembers the queues, so it needs no page again
-            else:
+            if look := leader and registration.leader == self._host.node and leader.queues(until):
                 found.append((yield from look))
+            elif (log := self._host.logs.get(database)) and log.origin and not log.lent:
+                if known is None or known[0] != log.applied:
+                    known = log.applied, QueueWatch(self.common, database, Rows(log.table.copy()))
+                self._leaderless[database] = known
+                found.append((yield from known[1].look(None, until)))
         return found
 
-    def _reporter_of(self, database: int, head: Head) -> NodeId:
+    def _reporter_of(self, database: int, registration: Registration) -> NodeId:
         """The node that reports the queues: the leader, or else an owner, or else this one."""
         host = self._host
-        nodes = head.leader, *host.owners_of(register_key(database)), host.node
+        nodes = (
+            registration.leader,
+            *registration.members,
+            *host.owners(database).current,
+            host.node,
+        )
         return next(each for each in nodes if each == host.node or each in host.reachable)
 
     def check_leaders(self) -> None:
@@ -121,16 +207,17 @@ class OrderedDatabases:
         self._search = self.common.start(self._check_leaders())
 
     def _check_leaders(self) -> Flow[None]:
-        found = None
-        while found is None:
-            try:
-                found = yield from used_databases(self.common)
-            except StoreFailedError:  # none can lead until a majority is back
-                yield from self.common.sleep(CHECK_S[1])
-        for database in found:
-            owners = self._host.owners_of(register_key(database))
+        for database in (yield from self._registrations_once_readable()):
+            owners = self._host.owners(database).everyone
             if database in self.used or self._host.node in owners or not owners:
                 self.sender(database).checks.schedule()
+
+    def _registrations_once_readable(self) -> Flow[dict[int, Registration]]:
+        while True:
+            try:
+                return (yield from self.registrations())
+            except StoreFailedError:  # none can lead until a majority is back
+                yield from self.common.sleep(CHECK_S[0])
 
     def on_store_replies(self, replies: Sequence[Any]) -> None:
         """Take replies of the store."""
@@ -153,7 +240,17 @@ class OrderedDatabases:
 
     def _route(self, node: NodeId, database: int, message: OrderedMessage) -> None:
         """Handle a message for this node, or relay it. A probe that cannot be relayed fails."""
-        if not isinstance(message, Relayed):
+        if isinstance(message, LogAppend):
+            self._shared.replica(database).on_append(node, message)
+        elif isinstance(message, LogStatus):
+            if replication := self._replication(database):
+                replication.on_status(node, message)
+        elif isinstance(message, LogCopy):
+            self._shared.replica(database).on_copy(node, message)
+        elif isinstance(message, LogSurvey):
+            answer = self._shared.replica(database).surveyed(message.number)
+            self._host.outbox.send(node, database, answer)
+        elif not isinstance(message, Relayed):
             self._take(node, database, message, DIRECT)
         elif message.target == self._host.node:
             relay = DIRECT if node == message.origin else node
@@ -162,8 +259,8 @@ class OrderedDatabases:
             self._host.counts.relayed += 1
             self._host.outbox.send(message.target, database, message)
         elif isinstance(message.message, LeaderProbe):
-            answer = LeaderProbed(is_reached=False)
-            self._host.outbox.send(node, database, Relayed(message.target, node, answer))
+            failure = Relayed(message.target, node, LeaderProbed(is_reached=False))
+            self._host.outbox.send(node, database, failure)
 
     def _take(self, node: NodeId, database: int, message: OrderedMessage, relay: NodeId) -> None:
         """Handle a message of a node that has come by this relay, or `DIRECT`."""
@@ -181,11 +278,13 @@ class OrderedDatabases:
             if leader:
                 leader.renew(node, message.tickets)
         elif isinstance(message, LeadInstead):
-            is_willing = self._host.may_lead()
+            is_willing = self._host.may_lead() and not self._host.memory.is_overrun()
             has_room = self._host.limits.value_max >= message.value_max
             runs_scripts_too = self._host.has_lua >= message.has_lua
             if is_willing and has_room and runs_scripts_too and not self._host.is_degraded():
                 self.sender(database).route.lead_instead(node)
+        elif isinstance(message, AskToLead):
+            self.sender(database).route.on_asked(message.term)
         elif isinstance(message, EventsCommitted):
             self._host.on_events(database, message)
         elif sender or isinstance(message, CheckRecords):
@@ -196,6 +295,18 @@ class OrderedDatabases:
         self._joiner.forget(node)
         for sender in self.used.values():
             sender.route.on_down(node)
+        self.on_link_changed(node)
+
+    def on_link_changed(self, node: NodeId) -> None:
+        """Note that a node has become reachable or unreachable."""
+        for replication in filter(None, map(self._replication, self.used)):
+            replication.on_link_changed(node)
+
+    def on_ring_changed(self) -> None:
+        """Note that the owners of databases may have changed."""
+        for replication in filter(None, map(self._replication, self.used)):
+            replication.on_ring_changed()
+        self.scheduler.nudge_all()
 
     def run(self) -> dict[NodeId, list[OrderedPart]]:
         """Do all that can be done now; returns the messages for other nodes."""
@@ -223,4 +334,6 @@ class OrderedDatabases:
 
     def _relay_for(self, node: NodeId, database: int, message: OrderedMessage) -> NodeId:
         """Return the relay for a message to a node, or `DIRECT`. No message is relayed twice."""
-        return DIRECT if type(message) is Relayed else self.used[database].relays.way_to(node)
+        if isinstance(message, _NEVER_RELAYED):
+            return DIRECT
+        return self.used[database].relays.way_to(node)

@@ -8,6 +8,7 @@ import attrs
 
 from cluster.redis.core.commands.answers import RESP3
 from cluster.redis.core.commands.table import COMMANDS, RedisCommand
+from cluster.redis.core.ordered.log.messages import LogMessage
 
 Words: TypeAlias = Sequence[bytes]
 
@@ -37,9 +38,10 @@ class TransactionKind(enum.IntEnum):
     """The same after it has waited."""
     POP_LAST = 6
     """The same when its time is over: it does not wait again."""
-    KEEP_PAGES = 7
-    """There is no command: the pages of a backup stay for `keep_ms`; 0 ends it. `watched` has its
-    name and its root. If that is empty, it begins, and the answer is its head."""
+    INSPECT = 8
+    """The commands are queries; see `inspecting`."""
+    READ_HEAD = 9
+    """There is no command, and the answer is the row of the `Head`."""
 
 
 POPS: Final = frozenset((TransactionKind.POP, TransactionKind.POP_AGAIN, TransactionKind.POP_LAST))
@@ -58,7 +60,6 @@ class Transaction:
         key_prefixes: those of the client's identity; empty: it may use all keys and channels.
         ticket: identifies a pop among those of its node.
         redelivers: whether a popped element is put back, unless the node confirms the ticket.
-        keep_ms: see `TransactionKind.KEEP_PAGES`.
         place: of a pop in its queues, as a leader has told it; 0: none has.
         redelivers_tasks: as `redelivers`, but only for a task of kombu. Also for a lone RPOP.
     """
@@ -70,7 +71,6 @@ class Transaction:
     key_prefixes: tuple[bytes, ...] = ()
     ticket: int = 0
     redelivers: bool = False
-    keep_ms: int = 0
     place: int = 0
     redelivers_tasks: bool = False
 
@@ -344,4 +344,5 @@ OrderedMessage: TypeAlias = (
     | RecordsChecked
     | EventsCommitted
     | Relayed
+    | LogMessage
 )

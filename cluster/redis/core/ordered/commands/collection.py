@@ -78,7 +78,7 @@ class RowCollection:
         return self._length > max(BATCH_ROWS, COPIED_SHARE * kept)
 
     def _keep_only(self, rows: list[Row]) -> None:
-        """Copy some rows to a new id. The old ones become garbage, which goes page by page."""
+        """Copy some rows to a new id. The old ones become garbage, which upkeep deletes."""
         self.drop()
         self._id = 0
         self.create()

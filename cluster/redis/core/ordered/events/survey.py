@@ -1,14 +1,16 @@
-"""Reads from the store which events there were, for a node that checks whether it has had all."""
+"""Finds out which events there were, for a node that checks whether it has had all."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 import attrs
 
 from cluster.redis.core.event_setting import EventSetting, is_on
+from cluster.redis.core.ordered.head import Head
+from cluster.redis.core.ordered.log.register import Registration
 from cluster.redis.core.ordered.runtime.flows import Flow
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
-from cluster.redis.core.ordered.storing import EventSettingStore, recent_heads
+from cluster.redis.core.ordered.storing import EventSettingStore, recent_registrations
 
 
 @attrs.frozen
@@ -32,13 +34,18 @@ def setting_in_force(scheduler: FlowScheduler, host: OrderedHost) -> Flow[EventS
     return host.event_setting if stored is None else stored
 
 
-def survey_events(scheduler: FlowScheduler, host: OrderedHost) -> Flow[EventSurvey]:
+def survey_events(
+    scheduler: FlowScheduler,
+    host: OrderedHost,
+    read_head: Callable[[int, Registration], Flow[Head]],
+) -> Flow[EventSurvey]:
     """Read the setting and all heads; raises `StoreFailedError`."""
     stored = yield from EventSettingStore(scheduler, host).read()
     are_wanted = is_on(host.event_setting if stored is None else stored)
     marks = dict[int, int]()
     outdated = list[int]()
-    for database, head in (yield from recent_heads(scheduler, host)).items():
+    for database, registration in (yield from recent_registrations(scheduler, host)).items():
+        head = yield from read_head(database, registration)
         if head.events is not None:
             marks[database] = head.events.mark
         if are_wanted and (head.events is None or head.events.setting != stored):

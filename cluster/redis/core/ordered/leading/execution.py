@@ -1,6 +1,6 @@
 """Executes transactions on the rows of a leader, and keeps track of watched keys and waiting pops.
 
-Nothing here is committed yet. If the commit fails, all of it is dropped with the leader.
+Nothing here is committed yet. If the commit fails, all of it is undone.
 """
 
 from collections import OrderedDict
@@ -27,7 +27,6 @@ from cluster.redis.core.ordered.leading.calls import (
     TransactionCalls,
     needs_memory,
 )
-from cluster.redis.core.ordered.leading.prefetch import missing_pages
 from cluster.redis.core.ordered.leading.waiters import STREAM, Waiters
 from cluster.redis.core.ordered.rows import Rows, TooManyRowsError
 from cluster.redis.core.ordered.runtime.host import OrderedHost
@@ -42,7 +41,6 @@ from cluster.redis.core.ordered.transactions import (
     TransactionOutcome,
     command_of,
 )
-from cluster.redis.core.ordered.tree import MissingPagesError
 
 WATCHED_MAX: Final = 200_000
 """Most watched keys of a database. Beyond that, those that were watched first count as changed."""
@@ -51,15 +49,13 @@ SHARE_BYTES: Final = 1 << 20
 SHARE_S: Final = 0.1
 """Once a pipeline or a batch has used so many rows or so much time, or has answers of so many
 bytes, its rest waits for the next commit."""
-UPKEEP_ROWS: Final = 300
+UPKEEP_ROWS: Final = 1_000
 UPKEEP_ROWS_MAX: Final = 3_000
 """A step of upkeep deletes as many rows as clients have written since the last one, so that it
-keeps up with them. It deletes `UPKEEP_ROWS` more if the database has time for that."""
+keeps up with them, and `UPKEEP_ROWS` more."""
 UPKEEP_BYTES: Final = 16 << 20
 SLICES_AT_ONCE: Final = 6
 """A transaction with more work than so many slices runs in slices."""
-FORESEEN_ROWS: Final = 20_000
-"""Most rows that are tried to learn which further pages a transaction needs."""
 
 
 class NeedsSlicesError(CoreError):
@@ -67,7 +63,7 @@ class NeedsSlicesError(CoreError):
 
 
 class Executor:
-    """See the module. After `MissingPagesError` or `NeedsSlicesError`, nothing was done.
+    """See the module. After `NeedsSlicesError`, nothing was done.
 
     Attributes:
         waiters: the blocking pops.
@@ -135,13 +131,6 @@ class Executor:
         rows.allow(steps_max, limits.bytes_max)
         try:
             return self._whole(calls.database, partial(run, transaction, calls, is_full=is_full))
-        except MissingPagesError as missing:
-            steps_left = rows.steps_left
-            rows.allow(FORESEEN_ROWS, limits.bytes_max)
-            found = missing_pages(rows, Database(self._own_keys()), transaction.commands)
-            missing.others = [each for each in (*missing.others, *found) if each != missing.ids[0]]
-            rows.steps_left = steps_left
-            raise
         except TooManyRowsError as limit:
             if rows.steps_left < 0 and steps_max < limits.steps_max:
                 raise NeedsSlicesError from None
@@ -150,7 +139,7 @@ class Executor:
             is_pipeline = transaction.kind is TransactionKind.PIPELINE  # only its first one fails
             return TransactionOutcome(Ending.DONE if is_pipeline else Ending.REFUSED, [error])
         finally:
-            self.rows_used += steps_max - rows.steps_left + rows.waived_steps
+            self.rows_used += steps_max - rows.steps_left
             rows.allow(inf, inf)
 
     def _why_refused(self, limit: TooManyRowsError, calls: TransactionCalls) -> Problem:
@@ -348,22 +337,14 @@ class Executor:
         if self.waiters.is_idle:
             return {}
         database = self._own_view()
+        return self._whole(
+            database, partial(self.waiters.wake, database.length, self._scheduler.now)
+        )
 
-        def length(key: bytes, group: str) -> int:
-            mark = self._rows.mark()
-            try:
-                return database.length(key, group)
-            except MissingPagesError:  # the pop itself will load them
-                self._rows.undo(mark)
-                return 1
-
-        return self._whole(database, partial(self.waiters.wake, length, self._scheduler.now))
-
-    def upkeep(self, *, has_time: bool) -> int | None:
+    def upkeep(self) -> int | None:
         """Remove what has expired, and undo late pops. Returns when more is due; None: never."""
         database, wall_ms = self._own_view(), self._scheduler.wall_ms
-        extra_rows = UPKEEP_ROWS if has_time else 0
-        rows_max = min(self._rows_written + extra_rows, UPKEEP_ROWS_MAX)
+        rows_max = min(self._rows_written + UPKEEP_ROWS, UPKEEP_ROWS_MAX)
 
         def change() -> tuple[int, int | None]:
             put_back, late_ms = redelivery.put_back(self._rows, database, wall_ms)

@@ -14,11 +14,10 @@ import attrs
 
 from cluster.redis.core.ordered.commands import layout
 from cluster.redis.core.ordered.commands.keys import key_in
-from cluster.redis.core.ordered.leading.checkpoints import LoadedTree
 from cluster.redis.core.ordered.leading.waiters import Awaited
+from cluster.redis.core.ordered.rows import Rows
 from cluster.redis.core.ordered.runtime.flows import Flow
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
-from cluster.redis.core.ordered.storing import StoreFailedError
 
 KEPT_MAX: Final = 1_000
 """Of twice as many queues, only the longest are remembered."""
@@ -57,21 +56,21 @@ class DatabaseQueues:
 
 
 class QueueWatch:
-    """Follows the queues in a tree; see the module."""
+    """Follows the queues in a database; see the module."""
 
-    def __init__(self, scheduler: FlowScheduler, database: int, tree: LoadedTree) -> None:
+    def __init__(self, scheduler: FlowScheduler, database: int, rows: Rows) -> None:
         self._scheduler: Final = scheduler
         self._database: Final = database
-        self._tree: Final = tree
+        self._all: Final = rows
         self._rows: dict[bytes, bytes] = {}
         """The rows of their keys."""
         self._older, self._newer = [(scheduler.now, dict[bytes, bytes]()) for _ in range(2)]
         """Two earlier times, each with a copy of `_rows` as it was then."""
-        self._cursor = layout.KEY if tree.rows.root or tree.rows.tail_bytes else b""
+        self._cursor = layout.KEY if rows.table.row_count else b""
         """Where the search goes on; empty: it is over."""
         self._has_forgotten = False
         self._clears = 0
-        tree.rows.on_keep.append(self._note)
+        rows.on_keep.append(self._note)
 
     def _note(self, rows: Mapping[bytes, bytes | None]) -> None:
         """Take changed rows, renew the copies for trends, and limit the number of queues."""
@@ -81,8 +80,8 @@ class QueueWatch:
                 (self._scheduler.now - TREND_S, self._rows.copy()) if is_old else self._newer
             )
             self._newer = self._scheduler.now, self._rows.copy()
-        if self._clears != self._tree.rows.clears:
-            self._clears, self._rows, self._has_forgotten = self._tree.rows.clears, {}, False
+        if self._clears != self._all.clears:
+            self._clears, self._rows, self._has_forgotten = self._all.clears, {}, False
         for key in filter(_is_key_row, rows):
             row = rows[key]
             if row is None or row[:1] not in _TYPES:
@@ -102,30 +101,21 @@ class QueueWatch:
 
     def _search(self) -> None:
         """Look for queues among the next `SEARCH_KEYS` keys."""
-        if self._cursor and not self._tree.rows.is_held:  # another asker may have ended it
-            scan = self._tree.rows.scan(self._cursor, layout.after(layout.KEY))
+        if self._cursor and not self._all.is_held:  # another asker may have ended it
+            scan = self._all.scan(self._cursor, layout.after(layout.KEY))
             rows = dict(islice(scan, SEARCH_KEYS))
             self._note(rows)
             self._cursor = max(rows) + b"\0" if len(rows) == SEARCH_KEYS else b""
-
-    def close(self) -> None:
-        """Forget the pages of a tree that has no leader."""
-        self._tree.close()
 
     def look(self, waiting: Mapping[Awaited, int] | None, until: float) -> Flow[DatabaseQueues]:
         """Search for queues up to the time `until`, and return all that are known.
 
         `waiting` has the number of blocked pops for each key and type; None: there is no leader.
         """
-        try:
-            while self._cursor and self._scheduler.now < until:
-                yield from self._tree.loading(self._search)
-                self._tree.trim()
-                yield from self._scheduler.sleep(SEARCH_PAUSE_S)
-            gap = "its keys are still being searched" if self._cursor else ""
-        except StoreFailedError as error:
-            self._tree.trim()
-            gap = str(error)
+        while self._cursor and self._scheduler.now < until:
+            self._search()
+            yield from self._scheduler.sleep(SEARCH_PAUSE_S)
+        gap = "its keys are still being searched" if self._cursor else ""
         self._note({})  # renews the copies for trends
         queues = self._states(waiting or {})
         return DatabaseQueues(self._database, waiting is not None, queues, gap)

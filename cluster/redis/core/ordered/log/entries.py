@@ -10,6 +10,8 @@ from cluster.redis.core.ordered.table import RowTable
 
 CLEAR: Final = msgpack.packb(None)
 """The chunk that deletes all rows. Any other is a msgpack map of new values; nil deletes a row."""
+NO_CHANGE: Final = msgpack.packb({})
+"""The chunk of an entry without changes."""
 
 
 class Position(NamedTuple):

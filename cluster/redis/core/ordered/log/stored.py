@@ -110,6 +110,13 @@ class StoredLog:
         self.lent = Rows(self.table, UncommittedChanges())
         return self.lent
 
+    def note_committed(self) -> None:
+        """Note that this node's leader has committed the last entry."""
+        self.committed = self.last.index
+        if self.lent and self.lent.uncommitted:
+            self.applied = self.last
+            self.lent.uncommitted.note_committed()
+
     def taking_back(self) -> Iterator[None]:
         """Undo the uncommitted changes of this node's leader, in steps. It may be repeated."""
         if (rows := self.lent) is not None:

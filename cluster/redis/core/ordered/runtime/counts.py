@@ -20,11 +20,6 @@ class OrderedCounts:
     script_digests: int = 0
     script_misses: int = 0
     slices: int = 0
-    checkpoints: int = 0
-    pages_loaded: int = 0
-    page_reads_repeated: int = 0
-    pages_written: int = 0
-    pages_removed: int = 0
     refused_full: int = 0
     refused_backlog: int = 0
     memory_waits: int = 0

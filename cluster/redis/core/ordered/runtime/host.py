@@ -10,12 +10,18 @@ from cluster.core.types import NodeId
 from cluster.redis.core.commands.answers import Answer
 from cluster.redis.core.event_setting import OFF, EventSetting
 from cluster.redis.core.ordered.budget import BudgetAccess
+from cluster.redis.core.ordered.log.disk import OpenLogDisk
+from cluster.redis.core.ordered.log.owners import DatabaseOwners
+from cluster.redis.core.ordered.log.reports import LogEvent
+from cluster.redis.core.ordered.log.stored import StoredLog
 from cluster.redis.core.ordered.runtime.counts import OrderedCounts
 from cluster.redis.core.ordered.runtime.limits import OrderedLimits
+from cluster.redis.core.ordered.runtime.memory import RowMemory
 from cluster.redis.core.ordered.transactions import EventsCommitted, OrderedMessage
 
 WAIT_MIN_S: Final = 0.001
 """Shorter waits are not traced."""
+NOTED_BYTES: Final = 8 * 1024
 
 ScriptCall: TypeAlias = Callable[[list[bytes]], Answer]
 ScriptRunner: TypeAlias = Callable[
@@ -70,7 +76,10 @@ class OrderedHost:
         clock: returns the present time, which goes on during a long command.
         reachable: the nodes that it has a link to. The node keeps this up to date.
         members: returns the other nodes of the ring, reachable or not.
-        owners_of: returns the owners of a key; none while they change, or are unknown.
+        owners: returns those of a database.
+        logs: by database. They outlive the actor.
+        open_disk: returns the files of a log; None: the node has no disk.
+        memory: its memory for rows.
         wary_until: by lost node, until when clients may fail to record tasks there. The node keeps
             this up to date.
         may_lead: returns whether it takes over without a client of its own.
@@ -79,12 +88,13 @@ class OrderedHost:
         run_script: runs a Lua script.
         has_lua: whether `run_script` works.
         as_coroutine: runs a function as a generator; None: long transactions run at once.
-        budget: its memory for pages and large work.
+        budget: its memory for large work.
         session: the id under which it passes requests to the store.
         record: adds kind, type, chain, linked chain, node and duration to its trace.
         record_changes: traces a database's `KeyRows.changed`, given the wall clock.
         record_flush: traces that a database was emptied.
         record_leading: traces whether the node now leads a database.
+        record_event: traces a decision about the log of a database.
         note_execution: reports how long a sliced "script" or "command" has run so far.
         emit_commit: ends the span of a commit, given the context of its parent and its start.
         event_setting: the keyspace events that are wanted while no setting is stored.
@@ -99,7 +109,10 @@ class OrderedHost:
     clock: Callable[[], float]
     reachable: Collection[NodeId]
     members: Callable[[], Collection[NodeId]]
-    owners_of: Callable[[bytes], Sequence[NodeId]]
+    owners: Callable[[int], DatabaseOwners]
+    logs: dict[int, StoredLog] = attrs.field(factory=dict)
+    open_disk: OpenLogDisk | None = None
+    memory: RowMemory = attrs.field(factory=RowMemory)
     wary_until: Mapping[NodeId, float] = attrs.field(factory=dict)
     may_lead: Callable[[], bool] = lambda: True
     is_degraded: Callable[[], bool] = lambda: False
@@ -113,11 +126,20 @@ class OrderedHost:
     record_changes: Callable[[int, Mapping[bytes, int | None], int], None] = lambda *_: None
     record_flush: Callable[[int], None] = lambda _: None
     record_leading: Callable[[int, bool], None] = lambda *_: None
+    record_event: Callable[[int, LogEvent, NodeId], None] = lambda *_: None
     note_execution: Callable[[str, float], None] = lambda *_: None
     emit_commit: Callable[[bytes, float], None] = lambda *_: None
     event_setting: EventSetting = OFF
     on_events: Callable[[int, EventsCommitted], None] = lambda *_: None
     outbox: OrderedOutbox = attrs.field(factory=OrderedOutbox, init=False)
+    _noted_bytes: dict[int, int] = attrs.field(factory=dict, init=False)
+
+    def note_rows(self, database: int, size_bytes: int) -> None:
+        """Note the memory that a database takes. Small changes are reported later."""
+        noted = self._noted_bytes
+        if abs(size_bytes - noted.get(database, 0)) >= NOTED_BYTES or not size_bytes:
+            noted[database] = size_bytes
+            self.memory.note_use(sum(noted.values()))
 
     def record_wait(self, chain: int, what: str, since: float) -> None:
         """Trace the end of a wait."""

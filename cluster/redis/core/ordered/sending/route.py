@@ -1,7 +1,7 @@
 """Knows which node leads a database, and takes over if none does.
 
 The **target** is the node to which batches go. It is only a belief: a wrong one costs time, but no
-data, since the register lets only the true leader commit.
+data, since only the true leader can commit.
 
 | state | ends when | next state |
 |---|---|---|
@@ -12,6 +12,9 @@ data, since the register lets only the true leader commit.
 | `SILENT` | the next copy is due, and still nothing was heard | `SEARCHING` |
 | `LEADING` | the own leader ends, and a rival has announced itself | `FOLLOWING` |
 | `LEADING` | the own leader ends otherwise | `SEARCHING` |
+
+Only the best candidate (`log.takeover`) begins to lead. Any other node asks that one to, and goes
+on searching.
 """
 
 import enum
@@ -21,11 +24,12 @@ from typing import Final
 import attrs
 
 from cluster.core.backoff import RetryDelays
-from cluster.core.types import NodeId
-from cluster.redis.core.ordered.head import Head
+from cluster.core.types import NodeId, Stamp
 from cluster.redis.core.ordered.leading.leader import DatabaseLeader
 from cluster.redis.core.ordered.leading.shared import SharedLeaderState
-from cluster.redis.core.ordered.leading.space import DatabaseSpace
+from cluster.redis.core.ordered.log.messages import AskToLead
+from cluster.redis.core.ordered.log.register import Registration
+from cluster.redis.core.ordered.log.takeover import Candidate, CandidateSearch
 from cluster.redis.core.ordered.runtime.flows import Flow
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
@@ -44,6 +48,8 @@ PATIENT_S: Final = 10.0
 may hold up the next one."""
 RELAYS_S: Final = 0.5
 """How long relays are tried if the register names a leader to which this node has no link."""
+ASKED_S: Final = 0.25
+"""How long this node waits for another that it has asked to lead."""
 PAUSE_FIRST_S: Final = 0.02
 PAUSE_MAX_S: Final = 0.5
 """Random pauses before it looks for a leader again, so that nodes do not displace each other."""
@@ -84,6 +90,7 @@ class LeaderRoute:
 
     Attributes:
         obstacle: the reason that a client is told if its transaction is given up now.
+        search: finds the next leader.
     """
 
     def __init__(
@@ -104,8 +111,11 @@ class LeaderRoute:
         self._pops: Final = pops
         self._checks: Final = checks
         self._store: Final = DatabaseStore(scheduler, host, database)
-        self._space: DatabaseSpace | None = None
-        """It is made at the first takeover, and serves all later leaders of this node."""
+        self.search: Final = CandidateSearch(scheduler, host, database, shared.replica)
+        self._asked_in: int | None = None
+        """This node was asked to take over if the register still has this term."""
+        self._is_successor = False
+        """Whether the avoided node has asked this one to lead."""
         self._pauses: Final = RetryDelays(PAUSE_FIRST_S, PAUSE_MAX_S, host.rng)
         self._target = _Target()
         self._avoided: NodeId | None = None
@@ -153,28 +163,25 @@ class LeaderRoute:
 
     # ------------------------------------------------------------------ the search
 
-    def read_register(self, *, is_newcomer: bool) -> Flow[Head | None]:
-        """Pause, and read the head; None if that fails, or a leader announces itself before.
-
-        A newcomer, which has sent no batch yet, makes its first attempt without the pause.
-        """
+    def find_leader(self) -> Flow[None]:
+        """Try once to learn who leads, or to have a node take over. Later attempts pause first."""
         assert self.state is RouteState.SEARCHING, "a node with a target does not search"
-        is_first_attempt = is_newcomer and not self._pauses.failures
+        is_first_attempt = not self._pauses.failures
         pause_s = self._pauses.next_delay()
-        if not is_first_attempt:
+        if not is_first_attempt and self._asked_in is None:
             yield from self._scheduler.wait_for(lambda: self.target, pause_s)
-        if self.target is not None:
-            return None
         try:
-            return (yield from self._store.read_head())
+            if self.target is None:
+                yield from self._follow_or_replace(*(yield from self._store.read()))
         except StoreFailedError as error:
             self.obstacle = str(error)
             self._checks.postpone()
-            return None
 
-    def follow_or_take_over(self, named: NodeId) -> Flow[None]:
-        """Follow the leader that the register names, or take over if that one is of no use."""
-        may_follow = named not in ("", self._avoided, self._host.node)
+    def _follow_or_replace(self, stamp: Stamp, registration: Registration) -> Flow[None]:
+        """Follow the leader that the register names, or replace it if it is of no use."""
+        named, is_asked = registration.leader, registration.term == self._asked_in
+        self._asked_in = None
+        may_follow = not is_asked and named not in ("", self._avoided, self._host.node)
         if may_follow and named not in self._host.reachable:
             self._probe(named, tries_new_relays=True)
             yield from self._scheduler.wait_for(
@@ -185,15 +192,23 @@ class LeaderRoute:
             return  # a new leader has announced itself meanwhile
         if may_follow:
             self._target = _Target(named)
-        else:
-            self._take_over()
+            return
+        candidate = yield from self.search.choose(
+            stamp, registration, self._avoided, is_asked=is_asked or self._is_successor
+        )
+        if self.target is None and candidate.node == self._host.node:
+            self._take_over(candidate)
+        elif self.target is None:
+            self.obstacle = f"{candidate.node} has not taken over"
+            self._host.outbox.send(candidate.node, self._database, AskToLead(registration.term))
+            yield from self._scheduler.wait_for(
+                lambda: self.target or self._asked_in is not None, ASKED_S
+            )
 
-    def _take_over(self) -> None:
+    def _take_over(self, candidate: Candidate) -> None:
         assert self.leader is None, "a node has one leader of a database at most"
-        if self._space is None:
-            self._space = DatabaseSpace(self._scheduler, self._host, self._store)
         leader = DatabaseLeader(
-            self._scheduler, self._host, self._shared, self._database, self._store, self._space
+            self._scheduler, self._host, self._shared, self._database, candidate
         )
         self._target = _Target(self._host.node, leader)
         self._checks.note_begun()  # the takeover itself shows whether this node can lead
@@ -232,22 +247,19 @@ class LeaderRoute:
         """Note that a batch was committed, which ends all doubt about a target that is left."""
         self._pauses.reset()
         if self._target.node is not None:
-            self._avoided = None
+            self._avoided, self._is_successor = None, False
             self._checks.cancel_scheduled()
 
     # ------------------------------------------------------------------ changes of the leader
 
-    def on_took_over(self, node: NodeId, *, is_newcomer: bool) -> None:
-        """Follow a node that says that it has taken over, unless this one leads.
-
-        A newcomer still has to read the register, which has the number for its first batch.
-        """
+    def on_took_over(self, node: NodeId) -> None:
+        """Follow a node that says that it has taken over, unless this one leads."""
         if self.target not in (None, node):
             self._patient_until = self._scheduler.now + PATIENT_S
         if self.state is RouteState.LEADING:
             self._rival = node
             self._checks.demand()  # a batch tells which takeover came later
-        elif not is_newcomer:
+        else:
             self._target = _Target(node)
         self.expect_new_leader()
 
@@ -280,8 +292,15 @@ class LeaderRoute:
         """Take over from a node, if the register still names that one."""
         if self.leader is None or self.leader.has_ended:
             self._target = _Target()
-            self._avoided = node
+            self._avoided, self._is_successor = node, True
         self._checks.demand()  # it starts the search, or tests the belief that this node leads
+        self.expect_new_leader()
+
+    def on_asked(self, term: int) -> None:
+        """Take over for a node that cannot, unless another has done so since this term."""
+        if self.leader is None or self.leader.has_ended:
+            self._target, self._asked_in = _Target(), term
+        self._checks.demand()
         self.expect_new_leader()
 
     def expect_new_leader(self) -> None:
@@ -292,7 +311,7 @@ class LeaderRoute:
 
     def _displace_target(self, obstacle: str) -> None:
         """Search again, and take over if the register still names the present target."""
-        self._avoided = self.target
+        self._avoided, self._is_successor = self.target, False
         self._patient_until = self._scheduler.now + PATIENT_S
         self._lose_target(obstacle)
 

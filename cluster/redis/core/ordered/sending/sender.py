@@ -16,6 +16,7 @@ from cluster.redis.core.ordered.confirmations import PopConfirmations
 from cluster.redis.core.ordered.leading import tasks
 from cluster.redis.core.ordered.leading.leader import DatabaseLeader
 from cluster.redis.core.ordered.leading.shared import SharedLeaderState
+from cluster.redis.core.ordered.log.messages import LogSurveyed
 from cluster.redis.core.ordered.runtime.flows import Flow
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
@@ -91,6 +92,8 @@ class DatabaseSender:
         )
         self._number = 0
         """The highest number that a batch of this node may have had; 0: none is known."""
+        self._is_numbered = False
+        """Whether a leader has told the last number of this node. Until then, batches are empty."""
         self._batch = SentBatch(scheduler, host, self._number, ())
         self._scripts: Final = SentScripts(host)
         self._waits_for = ""
@@ -167,11 +170,13 @@ class DatabaseSender:
             case WakePops():
                 self._pops.wake(message.tickets)
             case TookOver():
-                self.route.on_took_over(node, is_newcomer=not self._number)
+                self.route.on_took_over(node)
             case NotLeading():
                 self.route.on_not_leading(node)
             case LeaderProbed():
                 self.relays.on_probed(node, relay, is_reached=message.is_reached)
+            case LogSurveyed():
+                self.route.search.on_surveyed(node, message)
             case RecordsFailed() | CheckRecords() | RecordsChecked():
                 self._on_news_of_records(node, message)
 
@@ -288,21 +293,15 @@ class DatabaseSender:
             confirm_at = self.confirmations.due_at
             has_work = self._queue.first or confirm_at <= self._scheduler.now or self.checks.is_due
             if has_work and self.route.state is RouteState.SEARCHING:
-                yield from self._find_leader(may_renumber=True)
+                yield from self._find_leader()
             elif has_work or (self._pops.left and self.route.state is not RouteState.SEARCHING):
                 yield from self._send_batch()
             else:
                 yield confirm_at
 
-    def _find_leader(self, *, may_renumber: bool) -> Flow[None]:
-        """Try once to learn who leads, or to take over. A batch under way must keep its number."""
+    def _find_leader(self) -> Flow[None]:
         self._waits_for = "a leader"
-        head = yield from self.route.read_register(is_newcomer=not self._number)
-        if head is None:
-            return
-        if may_renumber:
-            self._number_above(head.last_of(self._host.node))
-        yield from self.route.follow_or_take_over(head.leader)
+        return self.route.find_leader()
 
     def _number_above(self, last: int) -> None:
         """Go past the numbers of an earlier process, also those that may still be on their way."""
@@ -316,8 +315,8 @@ class DatabaseSender:
         cleared = yield from self._clear_for_sending()
         if self.route.state is RouteState.SEARCHING:
             return  # the leader was lost during the roll call
-        members, size_bytes = self._take_from_queue(cleared)
-        confirmed, aged, renewed = self.confirmations.take()
+        members, size_bytes = self._take_from_queue(cleared if self._is_numbered else ())
+        confirmed, aged, renewed = self.confirmations.take() if self._is_numbered else ([], [], [])
         message = self._next_message(members, confirmed + aged, renewed)
         self._number = message.number
         self._batch = SentBatch(self._scheduler, self._host, message.number, members)
@@ -410,7 +409,7 @@ class DatabaseSender:
                     self.route.give_up_silent_target()
                 case RouteState.SEARCHING:
                     since = self._scheduler.now
-                    yield from self._find_leader(may_renumber=False)
+                    yield from self._find_leader()
                     for chain in self._batch.chains:
                         self._host.record_wait(chain, self._waits_for, since)
 
@@ -462,6 +461,7 @@ class DatabaseSender:
         awaited = set(self._batch.close())
         self.route.note_committed()
         self._number_above(answer.last)
+        self._is_numbered = True
         postponed = []
         for pending, outcome in zip(members, answer.outcomes, strict=True):
             if pending not in awaited:

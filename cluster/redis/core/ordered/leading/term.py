@@ -1,0 +1,321 @@
+"""What a leader does between its takeover and its first failed commit: its *term*.
+
+`Term.execute` compares a batch's number with the last one from the same node:
+
+* An equal number is a resend. Writes get their stored answers (`answers`), and reads run again.
+* A lower number is obsolete, and nothing is executed.
+* A higher number is new. The leader records it, applies the batch's updates about pops, runs its
+  transactions and stores the answers to its writes.
+
+If nothing changed, the leader only asks the other owners to check that it still leads. This saves a
+commit for each poll of an empty queue, but a delayed copy of that poll must not pop an element at
+the next leader. A node therefore *binds* its batch to the term named in the last answer, and other
+leaders ignore it. `_unsaved` lists the nodes whose bound batch has uncommitted answers. A commit is
+forced (`_must_commit`) if such a batch arrives again unbound, or if an earlier batch from the node
+could still take effect (`TransactionBatch.is_alone`).
+"""
+
+from collections.abc import Sequence
+from functools import partial
+from math import inf
+from typing import Final
+
+from cluster.core.types import NodeId
+from cluster.redis.core.commands.answers import OK, ErrorCause, Problem, WrittenError, encoded
+from cluster.redis.core.ordered.answers import stored
+from cluster.redis.core.ordered.answers.ahead import AheadSender
+from cluster.redis.core.ordered.budget import LARGE_WORK_BYTES
+from cluster.redis.core.ordered.events.announcing import EventAnnouncer
+from cluster.redis.core.ordered.head import HEAD_ROW, head_of
+from cluster.redis.core.ordered.leading import redelivery
+from cluster.redis.core.ordered.leading.execution import (
+    SHARE_BYTES,
+    SHARE_ROWS,
+    SHARE_S,
+    Executor,
+    NeedsSlicesError,
+)
+from cluster.redis.core.ordered.leading.queues import QueueWatch
+from cluster.redis.core.ordered.leading.shared import SharedLeaderState
+from cluster.redis.core.ordered.leading.slices import in_slices
+from cluster.redis.core.ordered.log.replica import Replica
+from cluster.redis.core.ordered.log.replication import Replication
+from cluster.redis.core.ordered.log.takeover import DAMAGE_ROW
+from cluster.redis.core.ordered.runtime.flows import Flow
+from cluster.redis.core.ordered.runtime.host import OrderedHost
+from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
+from cluster.redis.core.ordered.storing import (
+    EventSettingStore,
+    StoreFailedError,
+)
+from cluster.redis.core.ordered.transactions import (
+    LOAD_EVENT_SETTING,
+    BatchCommitted,
+    Ending,
+    Transaction,
+    TransactionBatch,
+    TransactionKind,
+    TransactionOutcome,
+    WakePops,
+)
+
+UPKEEP_S: Final = 1.0
+"""How soon after a change the leader looks for expired keys and deleted collections."""
+UPKEEP_PAUSE_S: Final = 0.02
+"""The pause between two steps of that, while more is due."""
+UPKEEP_MAX_S: Final = 60.0
+"""The longest wait for an expiry, since the wall clock may be set meanwhile."""
+STALL_S: Final = 2.5
+"""After so long a commit, the renewals of pops that have waited behind it come before upkeep."""
+
+_ANSWERS_GONE: Final = TransactionOutcome(Ending.UNKNOWN, [b"its answers were lost"])
+
+
+class Term:
+    """The state of a leader that has taken over.
+
+    Attributes:
+        number: the term.
+        checked_at: when this node was last known to lead.
+        damage: why the database refuses commands; empty: it does not.
+    """
+
+    def __init__(
+        self,
+        scheduler: FlowScheduler,
+        host: OrderedHost,
+        shared: SharedLeaderState,
+        replica: Replica,
+        replication: Replication,
+    ) -> None:
+        self._scheduler: Final = scheduler
+        self._host: Final = host
+        self._shared: Final = shared
+        self._database = database = replica.database
+        self.replication: Final = replication
+        self.number: Final = replication.term
+        self.checked_at = scheduler.now
+        self._rows: Final = replica.log.lend()
+        self._head: Final = head_of(self._rows.get(HEAD_ROW))
+        self.damage = (self._rows.get(DAMAGE_ROW) or b"").decode()
+        self._reserve: Final = shared.reserves[database]
+        self._answers: Final[dict[bytes, bytes | None]] = {}
+        """The changes of stored answers that the next commit saves."""
+        self._unsaved: Final = set[NodeId]()
+        """The nodes whose last batch has answers of writes that no commit has yet."""
+        self.ahead: Final = AheadSender(scheduler, host, database, self.number)
+        self.queues: Final = QueueWatch(scheduler, database, self._rows)
+        self.events: Final = EventAnnouncer(
+            host, database, EventSettingStore(scheduler, host), self._head
+        )
+        self.executor: Final = Executor(
+            scheduler, host, database, self._rows, replication.stamp, self.events.log
+        )
+        self._upkeep_at = scheduler.now + UPKEEP_S
+        self._must_commit = False
+
+    def postpone_upkeep_if_stalled(self, began: float) -> None:
+        """Put upkeep off if a commit began long ago; see `STALL_S`."""
+        if self._scheduler.now >= began + STALL_S:
+            self._upkeep_at = max(self._upkeep_at, self._scheduler.now + UPKEEP_S)
+
+    @property
+    def due_at(self) -> float:
+        """When there is something to do without a batch."""
+        return min(self._upkeep_at, self.executor.waiters.due_at)
+
+    # ------------------------------------------------------------------ batches
+
+    def execute(self, node: NodeId, batch: TransactionBatch) -> Flow[list[TransactionOutcome]]:
+        """Execute a batch, unless that was done before; returns its outcomes."""
+        if batch.number == self._head.numbers.get(node):
+            self._host.counts.repeats += 1
+            self._must_commit |= node in self._unsaved and not batch.term
+            return (yield from self._repeat(node, batch))
+        if batch.number <= self._head.last_of(node):
+            return [_ANSWERS_GONE] * len(batch.transactions)
+        if is_large(batch):
+            size_bytes = batch.transactions[-1].size_bytes
+            yield from self._shared.wait_for_memory(self._database, size_bytes)
+        self._must_commit |= not batch.is_alone
+        self._unsaved.discard(node)
+        if forgotten := self._head.note(node, batch.number):
+            self._answers[stored.row_key(forgotten)] = None
+        for ticket in batch.confirmed:
+            redelivery.confirm(self._rows, (node, ticket))
+        for ticket in batch.renewed:
+            redelivery.renew(self._rows, (node, ticket), self._scheduler.wall_ms)
+        for ticket in batch.left:
+            self.executor.waiters.remove((node, ticket))
+        self._keep()
+        outcomes = yield from self._run_all(node, batch.transactions)
+        return (yield from self._keep_answers(node, batch, outcomes))
+
+    def _keep_answers(
+        self, node: NodeId, batch: TransactionBatch, outcomes: list[TransactionOutcome]
+    ) -> Flow[list[TransactionOutcome]]:
+        """See to it that any leader can answer the writes again; returns what this one answers."""
+        writes = [
+            outcome if each.may_write else None
+            for each, outcome in zip(batch.transactions, outcomes, strict=True)
+        ]
+        if not any(writes):
+            return outcomes
+        if large := self.ahead.large_among(writes):
+            receipts = yield from self.ahead.send(node, batch.number, large)
+            for position, receipt in receipts.items():
+                writes[position] = receipt
+                outcomes[position] = receipt  # the node has the answer, so it need not travel again
+        pieces = stored.row_pieces(batch.number, writes)
+        yield from self._shared.before_copy(pieces)
+        row = b"".join(pieces)
+        yield from self._shared.before_copy([row])
+        self._answers[stored.row_key(node)] = row
+        if batch.term:  # the next commit saves it, together with the batch's number
+            self._unsaved.add(node)
+        else:
+            self._must_commit = True
+        return outcomes
+
+    def answer(
+        self, node: NodeId, batch: TransactionBatch, outcomes: Sequence[TransactionOutcome]
+    ) -> BatchCommitted:
+        """Return the answer to a batch, after `commit`."""
+        last = self._head.last_of(node)
+        is_unsaved = node in self._unsaved
+        keeps_scripts = node != self._host.node  # its own batches do not travel
+        return BatchCommitted(batch.number, outcomes, last, self.number, is_unsaved, keeps_scripts)
+
+    def _keep(self) -> None:
+        self.executor.has_changed |= self._rows.keep()
+
+    def _repeat(self, node: NodeId, batch: TransactionBatch) -> Flow[list[TransactionOutcome]]:
+        """Answer a batch again: writes as before, and reads as of now."""
+        writes = [each.may_write for each in batch.transactions]
+        known = (yield from self._stored_outcomes(node, batch.number)) if any(writes) else {}
+        reads = [each for each, write in zip(batch.transactions, writes, strict=True) if not write]
+        self.executor.is_repeating = True
+        read = iter((yield from self._run_all(node, reads)))
+        self.executor.is_repeating = False
+        return [  # a leader stores no answer to a command that it does not know
+            known.get(at, _ANSWERS_GONE) if write else next(read) for at, write in enumerate(writes)
+        ]
+
+    def _stored_outcomes(self, node: NodeId, number: int) -> Flow[dict[int, TransactionOutcome]]:
+        key = stored.row_key(node)
+        row = self._answers.get(key) or self._rows.get(key)
+        yield from self._shared.before_copy([row or b""])
+        return stored.outcomes_in(row, number)
+
+    def _run_all(
+        self, node: NodeId, transactions: Sequence[Transaction]
+    ) -> Flow[list[TransactionOutcome]]:
+        """Execute transactions until the batch has had its share; the rest ends as `LATER`."""
+        outcomes: list[TransactionOutcome] = []
+        answer_bytes = 0
+        rows_max = self.executor.rows_used + SHARE_ROWS
+        for transaction in transactions:
+            is_over = answer_bytes > SHARE_BYTES or self.executor.rows_used > rows_max
+            if is_over or (outcomes and self._scheduler.busy_s > SHARE_S):
+                outcomes.append(TransactionOutcome(Ending.LATER))
+                continue
+            outcome = yield from self._run(node, transaction)
+            outcomes.append(outcome)
+            answer_bytes += sum(map(len, outcome.answers))
+        return outcomes
+
+    def _run(self, node: NodeId, transaction: Transaction) -> Flow[TransactionOutcome]:
+        if transaction.kind is TransactionKind.READ_HEAD:
+            return TransactionOutcome(Ending.DONE, [self._head.written()])
+        if transaction.commands == LOAD_EVENT_SETTING:
+            return (yield from self._load_event_setting())
+        if self.damage and not _flushes(transaction):
+            return _refused(self.damage)
+        rows = self._rows
+        if transaction.kind is TransactionKind.INSPECT:
+            answers = self._shared.inspections.answer(self._database, rows, transaction.commands)
+            return TransactionOutcome(Ending.DONE, answers)
+        if not (is_full := self.replication.is_full):
+            self._reserve.note_room()
+        has_reserve = is_full and self._reserve.allows(rows.table, transaction.size_bytes)
+        run = partial(
+            self.executor.run, node, transaction, is_full=is_full, has_reserve=has_reserve
+        )
+        try:
+            outcome = run()
+        except NeedsSlicesError:
+            outcome = None
+        outcome = outcome or (
+            yield from in_slices(self._scheduler, self._host, rows, transaction, run)
+        )
+        if self.damage and rows.clears:
+            self.damage = ""
+        return outcome
+
+    def _load_event_setting(self) -> Flow[TransactionOutcome]:
+        try:
+            yield from self.events.load()
+        except StoreFailedError as error:
+            return TransactionOutcome(Ending.UNAVAILABLE, [str(error).encode()])
+        return TransactionOutcome(Ending.DONE, [encoded(OK)])
+
+    # ------------------------------------------------------------------ commits
+
+    def commit(self, *, has_answers: bool) -> Flow[None]:
+        """Do what is due, and commit all changes; raises `StoreFailedError`."""
+        executor, events = self.executor, self.events
+        if self._upkeep_at <= self._scheduler.now:
+            self._upkeep()
+        for node, tickets in executor.wake().items():  # asking again does no harm
+            self._host.outbox.send(node, self._database, WakePops(tickets))
+        has_changed, executor.has_changed = executor.has_changed, False
+        if has_changed:
+            self._upkeep_at = min(self._upkeep_at, self._scheduler.now + UPKEEP_S)
+        if has_changed or self._must_commit or events.has_changed or events.log.size_bytes:
+            yield from self._append()
+        elif has_answers:
+            yield from self.replication.confirm()
+            self.checked_at = self._scheduler.now
+        self._shared.free_memory(self._database)
+
+    def _append(self) -> Flow[None]:
+        """Commit the changes with the head and the answers, and then send the keyspace events."""
+        rows, events = self._rows, self.events.prepare()
+        self._must_commit = False
+        self._answers[HEAD_ROW] = self._head.written()
+        assert rows.uncommitted is not None, "the log has lent the rows"
+        size_bytes = sum(map(len, filter(None, self._answers.values())))
+        rows.uncommitted.add(self._answers, dict(rows.table.change(self._answers)), size_bytes)
+        self._answers.clear()
+        yield from self.replication.commit(rows.uncommitted.take_chunks())
+        if events is not None:
+            self.events.send(events)
+        self.checked_at = self._scheduler.now
+        self._unsaved.clear()
+        self._host.counts.commits += 1
+
+    def _upkeep(self) -> None:
+        """Remove some of what has expired, undo late pops, and plan the next such step."""
+        due_ms = self.executor.upkeep()
+        if due_ms is None:
+            wait_s = inf
+        elif due_ms <= self._scheduler.wall_ms:  # more has expired than one step removes
+            wait_s = UPKEEP_PAUSE_S
+        else:
+            due_in_s = (due_ms - self._scheduler.wall_ms) / 1000
+            wait_s = min(max(due_in_s, UPKEEP_S), UPKEEP_MAX_S)
+        self._upkeep_at = self._scheduler.now + wait_s
+
+
+def is_large(batch: TransactionBatch) -> bool:
+    """Whether a batch has a large transaction, which is always its last."""
+    return bool(batch.transactions) and batch.transactions[-1].size_bytes >= LARGE_WORK_BYTES
+
+
+def _refused(why: str) -> TransactionOutcome:
+    problem = Problem(f"ERR {why}", cause=ErrorCause.CLUSTER)
+    return TransactionOutcome(Ending.REFUSED, [WrittenError.of(problem)])
+
+
+def _flushes(transaction: Transaction) -> bool:
+    return bool(transaction.commands) and transaction.commands[0][0].lower() == b"flushdb"

@@ -1,0 +1,192 @@
+"""The messages between the owners of a database. Each is a msgpack array: a tag and its fields."""
+
+from collections.abc import Iterable, Iterator, Sequence
+from operator import attrgetter
+from typing import Any, Final, NamedTuple, TypeAlias, get_args
+
+import attrs
+import msgpack
+
+from cluster.core.types import NodeId
+from cluster.redis.core.ordered.log.entries import START, Entry, Position
+
+MARK: Final = b"\xff"
+"""Precedes the array. No other message about ordered databases begins with it."""
+
+
+def _position(pair: Sequence[int]) -> Position:
+    return pair if type(pair) is Position else Position(*pair)
+
+
+class EntryPiece(NamedTuple):
+    """One of the `total` chunks of an entry, with the entry's other fields."""
+
+    previous: Position
+    position: Position
+    committed: int
+    at: int
+    total: int
+    chunk: bytes
+
+
+@attrs.define
+class LogAppend:
+    """A leader's entries. Without any, it only asks for a `LogStatus`.
+
+    Attributes:
+        number: counts the leader's requests to this owner.
+        after: a position in the leader's log, which the first piece follows.
+        committed: the highest committed index.
+        shared: the highest index that all owners have saved.
+        members: the in-sync owners.
+    """
+
+    term: int
+    origin: int
+    number: int
+    after: Position = attrs.field(converter=_position)
+    committed: int
+    shared: int
+    members: tuple[NodeId, ...]
+    pieces: Sequence[EntryPiece]
+
+
+@attrs.define
+class LogCopy:
+    """A part of an `Image`, for an owner that cannot catch up from recent entries.
+
+    Attributes:
+        life: of the owner that it is for.
+        first: the `number` of the first part, which identifies the copy.
+        at: how many parts precede this one.
+        is_member: whether the owner is in sync. It then keeps its rows until the copy is complete.
+    """
+
+    term: int
+    origin: int
+    number: int
+    life: int
+    first: int
+    at: int
+    is_member: bool
+    position: Position = attrs.field(converter=_position)
+    leaves: Sequence[bytes]
+    pieces: Sequence[EntryPiece]
+    is_last: bool
+
+
+@attrs.define
+class LogStatus:
+    """The state of an owner, in answer to the request with this `number`.
+
+    Attributes:
+        term: the highest one that it knows.
+        life: a random id, which changes whenever the owner may have forgotten anything.
+        saved: the last position on its disk.
+        received: the position of an incomplete entry, and how many of its chunks it has.
+        copied: the `first` of the latest copy, and how many of its parts it has.
+        is_full: whether it has no memory for more rows.
+        is_failing: whether its disk does not work.
+        is_overrun: whether it is too small for the database, and refuses entries and copies.
+    """
+
+    term: int
+    origin: int
+    number: int
+    life: int
+    last: Position = attrs.field(converter=_position)
+    applied: Position = attrs.field(converter=_position)
+    saved: Position = attrs.field(converter=_position)
+    received: tuple[Position, int]
+    copied: tuple[int, int]
+    is_full: bool
+    is_failing: bool
+    is_overrun: bool
+
+
+@attrs.define
+class LogSurvey:
+    """Asks an owner whether it could lead."""
+
+    number: int
+
+
+@attrs.define
+class LogSurveyed:
+    """The answer. Its first fields are those of `LogStatus`.
+
+    Attributes:
+        is_confirmed: whether it has been up to date with a leader since it started.
+        abilities: compare higher for a node that is better suited to lead.
+    """
+
+    term: int
+    origin: int
+    number: int
+    last: Position = attrs.field(converter=_position)
+    applied: Position = attrs.field(converter=_position)
+    is_confirmed: bool
+    abilities: tuple[int, ...]
+
+
+@attrs.define
+class AskToLead:
+    """The receiver should take over, unless the register has a later term by now."""
+
+    term: int
+
+
+LogMessage: TypeAlias = LogAppend | LogCopy | LogStatus | LogSurvey | LogSurveyed | AskToLead
+"""The order gives the tags."""
+
+_CLASSES: Final = get_args(LogMessage)
+_WRITERS: Final = {
+    each: (tag, attrgetter(*attrs.fields_dict(each))) for tag, each in enumerate(_CLASSES)
+}
+_FIELD_COUNTS: Final = [len(attrs.fields(each)) for each in _CLASSES]
+
+
+def written(message: LogMessage) -> bytes:
+    """Encode a message."""
+    tag, fields_of = _WRITERS[type(message)]
+    fields: Any = fields_of(message)
+    return MARK + msgpack.packb((tag, *fields) if _FIELD_COUNTS[tag] > 1 else (tag, fields))
+
+
+def message_in(data: bytes) -> LogMessage:
+    """Decode a message. Fields that a later release has added are ignored."""
+    tag, *fields = msgpack.unpackb(memoryview(data)[len(MARK) :], use_list=False)
+    message: LogMessage = _CLASSES[tag](*fields[: _FIELD_COUNTS[tag]])
+    return message
+
+
+def pieces_of(entries: Iterable[Entry]) -> Iterator[EntryPiece]:
+    """Divide entries, each of which has at least one chunk."""
+    for each in entries:
+        total = len(each.chunks)
+        for at, chunk in enumerate(each.chunks):
+            yield EntryPiece(each.previous, each.position, each.committed, at, total, chunk)
+
+
+class EntryJoiner:
+    """Joins pieces to entries, and ignores those that are out of order."""
+
+    def __init__(self) -> None:
+        self._position = START
+        self._chunks: list[bytes] = []
+
+    @property
+    def received(self) -> tuple[Position, int]:
+        """See `LogStatus`."""
+        return self._position, len(self._chunks)
+
+    def joined(self, pieces: Iterable[EntryPiece]) -> Iterator[Entry]:
+        """Yield the entries that these pieces complete."""
+        for previous, position, committed, at, total, chunk in pieces:
+            if not at:
+                self._position, self._chunks = Position(*position), []
+            if (position, at) == (self._position, len(self._chunks)):
+                self._chunks.append(chunk)
+                if at + 1 == total:
+                    chunks, self._chunks = self._chunks, []
+                    yield Entry(Position(*previous), self._position, committed, chunks)

@@ -1,0 +1,309 @@
+"""One node's part in the log of a database: it saves and applies what leaders send.
+
+See `replication` for the protocol.
+"""
+
+from collections.abc import Callable
+from math import inf
+from typing import Final
+
+import attrs
+
+from cluster.core.types import NodeId
+from cluster.redis.core.ordered.log.entries import START, Entry, Image, Position
+from cluster.redis.core.ordered.log.messages import (
+    EntryJoiner,
+    LogAppend,
+    LogCopy,
+    LogStatus,
+    LogSurveyed,
+)
+from cluster.redis.core.ordered.log.owners import has_majority
+from cluster.redis.core.ordered.log.stored import StoredLog
+from cluster.redis.core.ordered.runtime.flows import Flow
+from cluster.redis.core.ordered.runtime.host import OrderedHost
+from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
+from cluster.redis.core.ordered.storing import DatabaseStore, StoreFailedError
+from cluster.redis.core.ordered.table import RowTable
+
+ENTRIES_SHARE: Final = 8
+"""Entries that an owner lacks are kept up to this share of the table, or `limits.entries_bytes`."""
+DROP_AFTER_S: Final = 5.0
+"""A node keeps a database that it does not own for so long, since its ring may be outdated."""
+RETRY_S: Final = 30.0
+"""How long a node that is too small for a database waits before it takes a new copy."""
+TRANSACTION_WAIT_S: Final = 0.005
+
+_LIFE_BITS: Final = 62
+
+
+@attrs.define
+class _IncomingCopy:
+    """The parts of an image that have arrived."""
+
+    table: RowTable = attrs.Factory(RowTable)
+    entries: list[Entry] = attrs.Factory(list)
+    joiner: EntryJoiner = attrs.Factory(EntryJoiner)
+
+
+class Replica:
+    """See the module.
+
+    Attributes:
+        scheduler: runs its flows.
+        log: its rows and entries.
+        promised: it ignores leaders of lower terms.
+        leader: the node that has this term; empty: none is known.
+        members: the in-sync owners, as that leader has last named them.
+        is_confirmed: whether it has been up to date with a leader in this life.
+        on_change: called when `saved` or `promised` has changed.
+    """
+
+    def __init__(
+        self, scheduler: FlowScheduler, host: OrderedHost, database: int, log: StoredLog
+    ) -> None:
+        self.scheduler: Final = scheduler
+        self._host: Final = host
+        self.database: Final = database
+        self.log: Final = log
+        self.life = host.rng.getrandbits(_LIFE_BITS)
+        self.promised = 0
+        self.leader: NodeId = ""
+        self.members: tuple[NodeId, ...] = ()
+        self.is_confirmed = self._is_up_to_date = False
+        self.on_change: Callable[[], None] = lambda: None
+        self._number = 0
+        """Of that leader's latest request."""
+        self._joiner = EntryJoiner()
+        self._copy: _IncomingCopy | None = None
+        self._copied = 0, 0
+        self._retry_at = inf
+        """When a node that was too small for the database tries again."""
+        self._saved = START
+        self._disk: Final = host.open_disk and host.open_disk(database, log, self._on_disk)
+        scheduler.start(self._maintain())
+        scheduler.start(self._drop_if_not_owned())
+
+    @property
+    def saved(self) -> Position:
+        """The last position on the disk, or in memory if there is no disk."""
+        return self._saved if self._disk else self.log.last
+
+    @property
+    def disk_failure(self) -> str:
+        """Why the disk does not work; empty if it does."""
+        return self._disk.failure if self._disk else ""
+
+    @property
+    def memory_bytes(self) -> int:
+        """The memory of the rows, of an incoming copy, and of entries beyond the usual few."""
+        entries_bytes = max(0, self.log.entries_bytes - self._host.limits.entries_bytes)
+        copy_bytes = self._copy.table.memory_bytes if self._copy else 0
+        return self.log.table.memory_bytes + copy_bytes + entries_bytes
+
+    @property
+    def is_caught_up(self) -> bool:
+        """Whether it has the rows or cannot hold them, and the in-sync owners suffice for the target ring."""
+        is_saved = self.saved != START or bool(self.disk_failure)
+        target = self._host.owners(self.database).target
+        has_rows = (self._is_up_to_date and is_saved) or self._retry_at < inf
+        return has_rows and has_majority(target, self.members)
+
+    def surveyed(self, number: int) -> LogSurveyed:
+        """Answer a `LogSurvey`."""
+        host, log = self._host, self.log
+        is_well = not (host.is_degraded() or host.memory.is_overrun() or self.disk_failure)
+        abilities = host.may_lead(), is_well, host.has_lua, host.limits.value_max
+        term = max(self.promised, log.last.term)
+        return LogSurveyed(
+            term, log.origin, number, log.last, log.applied, self.is_confirmed, abilities
+        )
+
+    # ------------------------------------------------------------------ for any leader
+
+    def promise(self, leader: NodeId, term: int) -> None:
+        """Follow the leader of a higher term, which may be this node."""
+        self.promised, self.leader, self._number = term, leader, 0
+        self._copy, self._copied, self._is_up_to_date = None, (0, 0), False
+        self.on_change()
+
+    def note_up_to_date(self, members: tuple[NodeId, ...]) -> None:
+        """Note that this log has all entries that its leader has committed."""
+        self.members = members
+        self.is_confirmed = self._is_up_to_date = True
+
+    def accept(self, entry: Entry) -> None:
+        """Add an entry to the log if it fits there, and save it."""
+        if self.log.accept(entry) and self._disk:
+            self._disk.append(entry)
+
+    def install(self, image: Image) -> None:
+        """Replace the log. The table is not used elsewhere afterwards."""
+        self.log.install(image)
+        self._saved = START
+        if self._disk:
+            self._disk.begin(attrs.evolve(image, table=image.table.copy()), continues=False)
+        self.scheduler.nudge()
+
+    def trim(self, shared: int) -> None:
+        """Forget the entries that no owner needs, and the oldest ones if there are too many."""
+        log = self.log
+        log.trim(
+            shared, max(self._host.limits.entries_bytes, log.table.size_bytes // ENTRIES_SHARE)
+        )
+        self._host.note_rows(self.database, self.memory_bytes)
+
+    def imaging(self) -> Flow[Image]:
+        """Return a copy of the log that is current when the flow ends."""
+        log = self.log
+        while True:
+            if (rows := log.lent) and (rows.is_held or rows.mark()):
+                yield from self.scheduler.sleep(TRANSACTION_WAIT_S)
+                continue
+            origin, position, table = log.origin, log.applied, log.table.copy()
+            for _ in rows.uncommitted.undoing(table) if rows and rows.uncommitted else ():
+                yield from self.scheduler.pause()
+            if log.origin == origin and log.has(position):
+                return Image(origin, position, table, [*log.entries_after(position)])
+
+    def take_back(self) -> Flow[None]:
+        """Undo the uncommitted changes of this node's leader, whose term has ended."""
+        for _ in self.log.taking_back():
+            yield from self.scheduler.pause()
+        self.scheduler.nudge()
+
+    # ------------------------------------------------------------------ for a remote leader
+
+    def on_append(self, node: NodeId, append: LogAppend) -> None:
+        """Take entries. The answer waits for the disk only if there is a new one."""
+        log, last = self.log, self.log.last
+        if not self._follows(node, append):
+            return
+        self.members = append.members
+        if self._has_memory(is_member=self._host.node in append.members) and append.origin == log.origin:
+            agreed = append.after.index if log.has(append.after) else 0
+            for entry in self._joiner.joined(append.pieces):
+                self.accept(entry)
+                agreed = entry.position.index if log.has(entry.position) else agreed
+            log.committed = max(log.committed, min(agreed, append.committed))
+            if agreed >= append.committed > 0:
+                self.note_up_to_date(append.members)
+        if log.last == last or not self._disk or self._disk.failure:
+            self._report()
+        if log.apply_some():
+            self.scheduler.nudge()
+        self.trim(append.shared)
+
+    def on_copy(self, node: NodeId, part: LogCopy) -> None:
+        """Take a part of an image, and install that once it is complete."""
+        if not self._follows(node, part):
+            return
+        if part.life == self.life and not part.at and part.first > self._copied[0]:
+            self._copy, self._copied = _IncomingCopy(), (part.first, 0)
+            self._is_up_to_date = False
+            if not part.is_member:  # frees the memory; the files stay until the copy is saved
+                self.log.install(Image(0, START, RowTable()))
+        copy = self._copy if self._has_memory(is_member=part.is_member) else None
+        if copy and (part.first, part.at) == self._copied:
+            for leaf in part.leaves:
+                copy.table.add_leaf(leaf)
+            copy.entries += copy.joiner.joined(part.pieces)
+            self._copied = part.first, part.at + 1
+            if part.is_last:
+                self._copy = None
+                self.install(Image(part.origin, part.position, copy.table, copy.entries))
+            self._host.note_rows(self.database, self.memory_bytes)
+        self._report()
+
+    def _has_memory(self, *, is_member: bool) -> bool:
+        """Whether to take rows. An undersized node stops, and later begins again without any."""
+        now = self.scheduler.now
+        if self._retry_at == inf:
+            if not self._host.memory.is_overrun():
+                return True
+            self._retry_at, self._copy = now + RETRY_S, None
+        elif self._retry_at <= now:
+            self._retry_at = inf
+            if not is_member and self._host.memory.is_overrun():
+                self._forget()
+        self._host.note_rows(self.database, self.memory_bytes)
+        return False
+
+    def _forget(self) -> None:
+        """Drop the log from memory."""
+        self.log.install(Image(0, START, RowTable()))
+        self.life, self._saved = self._host.rng.getrandbits(_LIFE_BITS), START
+        self._copy, self.is_confirmed, self._is_up_to_date = None, False, False
+
+    def _follows(self, node: NodeId, request: LogAppend | LogCopy) -> bool:
+        """Note a leader's request. Returns False, and tells that leader, if it was replaced."""
+        if request.term != self.promised:
+            # The term of an entry on disk is a promise, too. It outlasts a restart.
+            saved_term = self.log.last.term if request.origin == self.log.origin else 0
+            if request.term < (term := max(self.promised, saved_term)):
+                self._host.outbox.send(node, self.database, self._status(term))
+                return False
+            self.promise(node, request.term)
+        self._number = max(self._number, request.number)
+        return True
+
+    def _report(self) -> None:
+        self._host.outbox.send(self.leader, self.database, self._status(self.promised))
+
+    def _status(self, term: int) -> LogStatus:
+        log = self.log
+        return LogStatus(
+            term, log.origin, self._number, self.life, log.last, log.applied, self.saved,
+            self._joiner.received, self._copied, self._host.memory.is_full(),
+            bool(self.disk_failure), self._retry_at < inf,
+        )  # fmt: skip
+
+    # ------------------------------------------------------------------ the disk and the ring
+
+    def _on_disk(self, saved: Position | None) -> None:
+        if saved is None:
+            self.scheduler.nudge()
+        else:
+            self._saved = saved
+        if self.leader == self._host.node:
+            self.on_change()
+        elif self.leader:
+            self._report()
+
+    def _maintain(self) -> Flow[None]:
+        """Apply large entries in steps, and give the disk an image when it asks for one."""
+        yield from self.take_back()  # the actor may have crashed while it led
+        log, disk = self.log, self._disk
+        while True:
+            if disk and disk.wants_image and log.origin:
+                image = yield from self.imaging()
+                if disk.wants_image and image.origin:
+                    disk.begin(image, continues=True)
+            elif log.apply_some():
+                yield from self.scheduler.pause()
+            else:
+                self._host.note_rows(self.database, self.memory_bytes)
+                yield inf
+
+    def _is_owned(self) -> bool:
+        owners = self._host.owners(self.database).everyone
+        return not owners or self._host.node in owners
+
+    def _drop_if_not_owned(self) -> Flow[None]:
+        """Delete the log once the ring and the register have both given the database to others."""
+        store = DatabaseStore(self.scheduler, self._host, self.database)
+        while True:
+            if self._is_owned() or not (self.log.origin or self._copy):
+                yield inf
+                continue
+            yield from self.scheduler.sleep(DROP_AFTER_S)
+            try:
+                _, registration = yield from store.read()
+            except StoreFailedError:
+                continue
+            is_needed = self._host.node in (registration.leader, *registration.members)
+            if registration.members and not (is_needed or self._is_owned() or self.log.lent):
+                self._forget()
+                if self._disk:
+                    self._disk.delete()
+                self._host.note_rows(self.database, 0)

@@ -1,0 +1,177 @@
+"""Chooses the next leader of a database, and makes this node the leader. See `replication`.
+
+A member is **intact** if it still has all that it has saved. One that has lost its memory or its
+disk has no log. One that was restored from an old copy is behind what other owners have applied.
+
+If no member is intact, the owner with the latest log leads, and commits may have been lost. That
+needs answers from all members that are still in the ring. If no owner has a log at all, the
+database refuses commands until FLUSHDB.
+"""
+
+from collections.abc import Callable, Mapping
+from typing import Final
+
+import attrs
+
+from cluster.core.types import NodeId, Stamp
+from cluster.redis.core.ordered.log.entries import START, Image
+from cluster.redis.core.ordered.log.messages import LogSurvey, LogSurveyed
+from cluster.redis.core.ordered.log.owners import has_majority
+from cluster.redis.core.ordered.log.register import Registration
+from cluster.redis.core.ordered.log.replica import Replica
+from cluster.redis.core.ordered.log.replication import Replication
+from cluster.redis.core.ordered.log.reports import LogEvent
+from cluster.redis.core.ordered.runtime.flows import Flow
+from cluster.redis.core.ordered.runtime.host import OrderedHost
+from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
+from cluster.redis.core.ordered.storing import REPLACED, DatabaseStore, StoreFailedError
+from cluster.redis.core.ordered.table import RowTable
+
+SURVEY_S: Final = 0.1
+SURVEYS_MAX: Final = 10
+"""A survey is repeated after this time, until all have answered or the answers suffice."""
+DAMAGE_ROW: Final = b"\0D"
+"""Exists if the database was lost. Its value says why commands are refused."""
+
+
+@attrs.frozen
+class Candidate:
+    """The node that should take over from a registration with this stamp.
+
+    Attributes:
+        state: its answer to the survey.
+        known_term: the highest term of the register and of all answers.
+    """
+
+    node: NodeId
+    state: LogSurveyed
+    is_intact: bool
+    known_term: int
+    stamp: Stamp
+    registration: Registration
+
+
+class CandidateSearch:
+    """Finds the `Candidate` for one database."""
+
+    def __init__(
+        self,
+        scheduler: FlowScheduler,
+        host: OrderedHost,
+        database: int,
+        replica_of: Callable[[int], Replica],
+    ) -> None:
+        self._scheduler: Final = scheduler
+        self._host: Final = host
+        self._database: Final = database
+        self._replica_of: Final = replica_of
+        self._number = 0
+        self._answers: dict[NodeId, LogSurveyed] = {}
+
+    def on_surveyed(self, node: NodeId, answer: LogSurveyed) -> None:
+        """Take an owner's answer."""
+        if answer.number == self._number:
+            self._answers[node] = answer
+            self._scheduler.nudge()
+
+    def choose(
+        self, stamp: Stamp, registration: Registration, avoided: NodeId | None, *, is_asked: bool
+    ) -> Flow[Candidate]:
+        """Survey the owners. This node comes first if it `is_asked`. Raises `StoreFailedError`."""
+        host, owners = self._host, self._host.owners(self._database)
+        asked = [*dict.fromkeys((*owners.everyone, *registration.members))]
+        self._number, self._answers = host.rng.getrandbits(32), {}
+        answers = self._answers
+
+        def unanswered() -> list[NodeId]:
+            return [x for x in asked if x in host.reachable and x not in answers]
+
+        for _ in range(SURVEYS_MAX):
+            for node in unanswered():
+                host.outbox.send(node, self._database, LogSurvey(self._number))
+            yield from self._scheduler.wait_for(lambda: not unanswered(), SURVEY_S)
+            if host.node in asked:
+                answers[host.node] = self._replica_of(self._database).surveyed(self._number)
+            intact = _intact(registration, answers)
+            is_enough = has_majority(owners.current, answers)
+            if not unanswered() or (is_enough and (intact or not registration.members)):
+                break
+        if not is_enough:
+            absent = ", ".join([each for each in owners.current if each not in answers])
+            raise StoreFailedError(
+                f"no quorum: a majority of its owners must answer (not {absent})"
+            )
+
+        def rank(node: NodeId) -> tuple[object, ...]:
+            is_own, is_owner = node == host.node, node in owners.target
+            return is_own and is_asked, node != avoided, answers[node].abilities, is_owner, is_own
+
+        best = max(intact or self._latest(registration, answers), key=rank)
+        term = max([registration.term, *(each.term for each in answers.values())])
+        return Candidate(best, answers[best], best in intact, term, stamp, registration)
+
+    def _latest(
+        self, registration: Registration, answers: Mapping[NodeId, LogSurveyed]
+    ) -> list[NodeId]:
+        """Return the owners with the latest log, unless an absent one may have a better one."""
+        host = self._host
+        if not registration.members:
+            return [*answers]
+        lasts = {x: each.last for x, each in answers.items() if each.origin == registration.origin}
+        awaited = registration.members + (() if lasts else host.owners(self._database).current)
+        if absent := sorted({x for x in awaited if x not in answers and x in host.members()}):
+            raise StoreFailedError(
+                f"only {' or '.join(absent)} may have its last commits: start that node, or "
+                "remove it from the ring to continue without them"
+            )
+        return [node for node in lasts if lasts[node] == max(lasts.values())] or [*answers]
+
+
+def _intact(registration: Registration, answers: Mapping[NodeId, LogSurveyed]) -> list[NodeId]:
+    logs = {node: each for node, each in answers.items() if each.origin == registration.origin}
+    applied = max([START, *(each.applied for each in logs.values())])
+    return [
+        node
+        for node, each in logs.items()
+        if node in registration.members
+        and each.last >= registration.position
+        # The answers are from different moments, so a running member may seem to be behind.
+        and (each.is_confirmed or each.last >= applied)
+    ]
+
+
+def take_over(
+    scheduler: FlowScheduler, host: OrderedHost, replica: Replica, candidate: Candidate
+) -> Flow[Replication]:
+    """Begin a term of this node, which has yet to commit. Raises `StoreFailedError`."""
+    log, before, life = replica.log, candidate.registration, replica.life
+    while log.lent:  # the changes of its last term are being undone
+        yield from scheduler.pause()
+    # The clock only keeps terms apart if the register itself was lost or restored.
+    term = max(candidate.known_term + 1, scheduler.wall_ms)
+    registration = attrs.evolve(before, leader=host.node, term=term, origin=before.origin or term)
+    store = DatabaseStore(scheduler, host, replica.database)
+    stamp = yield from store.replace(candidate.stamp, registration)
+    has_changed = (replica.life, log.origin) != (life, candidate.state.origin)
+    if has_changed or (replica.promised >= term):
+        raise StoreFailedError(REPLACED)
+    replica.promise(host.node, term)
+    if not before.members:
+        replica.install(Image(registration.origin, START, RowTable()))
+    elif not candidate.is_intact:
+        _continue_after_loss(host, replica, registration)
+    return Replication(scheduler, host, replica, stamp, registration)
+
+
+def _continue_after_loss(host: OrderedHost, replica: Replica, registration: Registration) -> None:
+    if replica.log.origin == registration.origin:
+        event = LogEvent.POSSIBLE_LOSS
+        text = "no in-sync owner has its rows, so its last commits may be lost"
+    else:
+        event = LogEvent.LOST
+        text = "all owners have lost its rows: send FLUSHDB, and import a backup"
+        table = RowTable()
+        table.change({DAMAGE_ROW: f"this database is damaged: {text}".encode()})
+        replica.install(Image(registration.origin, START._replace(term=registration.term), table))
+    host.outbox.log("error", f"ordered database {replica.database}: {text}")
+    host.record_event(replica.database, event, host.node)
