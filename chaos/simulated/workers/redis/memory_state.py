@@ -76,8 +76,8 @@ class MemoryState:
     def _host(self) -> OrderedHost:
         return OrderedHost(
             node=self.name, limits=LIMITS, counts=OrderedCounts(), rng=self.rng,
-            clock=self.environment.now, reachable=(), members=tuple, owners=lambda _: DatabaseOwners(),
-            run_script=self._run_script,
+            clock=self.environment.now, reachable=(), members=tuple,
+            owners=lambda _: DatabaseOwners(), run_script=self._run_script,
         )  # fmt: skip
 
     def refusal_of(
