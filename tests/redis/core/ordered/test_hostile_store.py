@@ -1,11 +1,13 @@
-"""The real senders and leaders, on a store and a network that do the worst that they may.
+"""The real senders, leaders and replicas, on a store, disks and a network that do their worst.
 
-Requests take effect at any time, also long after they have failed, writes of pages several times.
-Messages are lost, repeated and reordered, and nodes stand still or restart. Each transaction
-that changes a key also appends to a log, so the final log gives the one true order.
+Requests take effect at any time, also long after they have failed. Messages are lost, repeated and
+reordered. Nodes stand still, lose power or lose their disks, and the owners change. Each
+transaction that changes a key also appends to a list, so the final list gives the one true order.
 """
 
 import random
+from collections import Counter, deque
+from heapq import heappop, heappush
 from itertools import count
 from math import inf
 
@@ -14,74 +16,152 @@ import pytest
 from cluster.core.messages import operations as op
 from cluster.core.replicator.paxos.atomic import Act, AtomicStep, execute_steps
 from cluster.core.storage import record as rec
-from cluster.core.types import VALUE_BYTES_MAX, Level
+from cluster.core.types import VALUE_BYTES_MAX
 from cluster.redis.core.commands.answers import decoded
 from cluster.redis.core.ordered.databases import OrderedDatabases
-from cluster.redis.core.ordered.head import head_of
-from cluster.redis.core.ordered.leading import leader, space
+from cluster.redis.core.ordered.leading.term import Term
+from cluster.redis.core.ordered.log import takeover
+from cluster.redis.core.ordered.log.entries import Entry, Image
+from cluster.redis.core.ordered.log.owners import DatabaseOwners
+from cluster.redis.core.ordered.log.replica import Replica
+from cluster.redis.core.ordered.log.replication import Replication
+from cluster.redis.core.ordered.log.stored import StoredLog
+from cluster.redis.core.ordered.rows import Rows
 from cluster.redis.core.ordered.runtime.counts import OrderedCounts
-from cluster.redis.core.ordered.runtime.flows import KeysListed, ListKeys
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.limits import OrderedLimits
 from cluster.redis.core.ordered.sending.pending import PendingTransaction
-from cluster.redis.core.ordered.storing import DatabaseStore, page_prefix, register_key
+from cluster.redis.core.ordered.storing import DatabaseStore
 from cluster.redis.core.ordered.transactions import Ending, Transaction
-from cluster.redis.core.ordered.tree import MissingPagesError, PageCache
 from cluster.redis.core.register_steps import KEY_COMMANDS
 from cluster.redis.ordered.coroutine import as_coroutine
 from tests.redis.core.ordered.wake_ups import run_and_check
 
 NODES = ("n1", "n2", "n3")
 LIMITS = OrderedLimits(
-    value_max=2000, timeout_s=1.0, page_bytes=150, checkpoint_bytes=200, tail_bytes_max=600,
-    cache_bytes=30_000, sweep_s=3.0, hand_over_commits=3, slice_steps=3, stored_answer_bytes=20,
+    value_max=2000, timeout_s=1.0, part_bytes=400, entries_bytes=4_000, hand_over_commits=3,
+    slice_steps=3, stored_answer_bytes=20,
 )  # fmt: skip
 WALL_MS = 1_700_000_000_000
 
 
+class Disk:
+    """A `LogDisk` that saves images and entries in order. `saved` outlasts a power cut."""
+
+    failure = ""
+
+    def __init__(self, world, node, saved, report):
+        self.world, self.node, self.saved, self.report = world, node, saved, report
+        self.queue, self.wants_image = deque(), True
+
+    def append(self, entry):
+        self.wants_image |= self.world.rng.random() < 0.1
+        self.add(entry)
+
+    def begin(self, image, *, continues):
+        self.wants_image = False
+        self.add(image)
+
+    def delete(self):
+        self.add(None)
+
+    def add(self, item):
+        self.queue.append(item)
+        self.world.later(self.world.at, self.node(), self.save_next)
+
+    def save_next(self):
+        item = self.queue.popleft()
+        if not isinstance(item, Entry):
+            self.saved.clear()
+        if item is not None:
+            self.saved.append(item)
+            last = item if isinstance(item, Entry) else [item, *item.entries][-1]
+            self.report(last.position)
+        if self.wants_image:
+            self.report(None)
+
+
+def loaded(saved):
+    image, *entries = saved
+    log = StoredLog()
+    log.install(Image(image.origin, image.position, image.table.copy(), [*image.entries, *entries]))
+    return log
+
+
 class World:
-    """Three nodes, their store and their network, in simulated time.
+    """Nodes, their store, their disks and their network, in simulated time.
 
     Each of `events` is a time, a number that breaks ties, a function and its arguments.
-    `still_until` has the time until which each node stands still.
+    `still_until` has the time until which each node stands still, and `views` its owners.
     """
 
-    def __init__(self, seed, **host_options):
-        self.host_options = host_options
+    def __init__(self, seed, names=NODES, owners=NODES, *, has_disks=False, **host_options):
+        self.host_options, self.names, self.has_disks = host_options, names, has_disks
         self.rng, self.now, self.is_hostile = random.Random(seed), 0.0, True
         self.records, self.stamps, self.events, self.order = {}, count(1), [], count()
-        self.counts, self.nodes, self.still_until = OrderedCounts(), {}, dict.fromkeys(NODES, 0.0)
-        self.history = []
-        self.knows_owners = True
-        for name in NODES:
+        self.counts, self.nodes, self.still_until = OrderedCounts(), {}, dict.fromkeys(names, 0.0)
+        self.history, self.log_events = [], Counter()
+        self.owners = DatabaseOwners(owners, owners)
+        self.views = dict.fromkeys(names, self.owners)
+        self.logs, self.disks = {name: {} for name in names}, {name: {} for name in names}
+        for name in names:
             self.restart(name)
 
     def restart(self, name):
+        """Restart the actor of a node, which keeps its logs."""
         if name in self.nodes:
             self.nodes[name].scheduler.close()
+
+        def open_disk(database, _, report):
+            saved = self.disks[name].setdefault(database, [])
+            return Disk(self, lambda: self.nodes[name], saved, report)
+
         host = OrderedHost(
             node=name,
             limits=LIMITS,
             counts=self.counts,
             rng=random.Random(self.rng.random()),
             clock=lambda: self.now,
-            reachable=NODES,
-            members=lambda: NODES,
-            owners_of=self.owners_of,
+            reachable=[each for each in self.names if each != name],
+            members=lambda: self.names,
+            owners=lambda _: self.views[name],
+            logs=self.logs[name],
+            open_disk=open_disk if self.has_disks else None,
             run_script=None,
             as_coroutine=as_coroutine,
+            record_event=lambda _, event, __: self.log_events.update([event.name]),
             **self.host_options,
         )
         self.nodes[name] = OrderedDatabases(host)
+        self.at(self.nodes[name])
 
-    def owners_of(self, _):
-        return self.rng.sample(NODES, 2) if self.knows_owners else ()
+    def cut_power(self, name):
+        self.logs[name] = {db: loaded(saved) for db, saved in self.disks[name].items() if saved}
+        self.restart(name)
+
+    def lose_disk(self, name):
+        self.disks[name] = {}
+        self.cut_power(name)
+
+    def is_caught_up(self, name):
+        replica = self.nodes[name].replicas.get(16)
+        return replica is not None and replica.is_caught_up and self.views[name] == self.owners
+
+    def use_owners(self, current, target):
+        """Decide the owners. Each node learns that a little later."""
+        self.owners = DatabaseOwners(current, target)
+        for name in self.names:
+            self.later(self.tell_owners, name)
+
+    def tell_owners(self, name):
+        self.views[name] = self.owners
+        self.at(self.nodes[name], self.nodes[name].on_ring_changed)
 
     def later(self, function, *arguments):
         """Schedule a call within 10 ms; a hostile world delays a few by up to 12 s."""
         is_late = self.is_hostile and self.rng.random() < 0.02
         delay_s = self.rng.uniform(0, 12) if is_late else self.rng.uniform(0, 0.01)
-        self.events.append((self.now + delay_s, next(self.order), function, arguments))
+        heappush(self.events, (self.now + delay_s, next(self.order), function, arguments))
 
     def copies(self):
         """Draw how often a message arrives: once, or in a hostile world rarely never or twice."""
@@ -96,9 +176,8 @@ class World:
         if self.nodes[name] is not node:
             return
         if self.still_until[name] > self.now:
-            self.events.append(
-                (self.still_until[name], next(self.order), self.at, (node, function))
-            )
+            event = self.still_until[name], next(self.order), self.at, (node, function)
+            heappush(self.events, event)
             return
         node.scheduler.set_time(self.now, WALL_MS + int(1000 * self.now))
         function()
@@ -106,8 +185,7 @@ class World:
             for part in parts * self.copies():
                 self.later(self.deliver, name, receiver, part)
         for request in reversed(node.scheduler.take_requests()):
-            for _ in range(self.copies() if isinstance(request, op.Write) else 1):
-                self.later(self.serve, node, request)
+            self.later(self.serve, node, request)
 
     def deliver(self, sender, receiver, part):
         node = self.nodes[receiver]
@@ -116,16 +194,8 @@ class World:
     def serve(self, node, request):
         """Execute a node's request at the store, and schedule the reply unless it is lost."""
         stamp, number = next(self.stamps).to_bytes(8) + bytes(8), request.request_id
-        if isinstance(request, ListKeys):
-            reply = KeysListed(number, self.keys(request.prefix))
-        elif isinstance(request, op.Read):
-            reply = op.ReadReply(
-                number, [self.read(x, request.level) for x in request.keys], [], 1, 1
-            )
-        elif isinstance(request, op.Write):
-            for key, body in zip(request.keys, request.bodies, strict=True):
-                self.records[key] = rec.make(stamp, body, request.ttl_ms)
-            reply = op.WriteReply(number, stamp, [], [], 1, 1)
+        if isinstance(request, op.Read):
+            reply = op.ReadReply(number, [*map(self.records.get, request.keys)], [], 1, 1)
         else:
             (key,) = request.keys
             act = Act[request.kind.name]
@@ -133,20 +203,12 @@ class World:
             if act is Act.COMMAND:
                 step.calls = KEY_COMMANDS.prepare(step.body, step.condition, VALUE_BYTES_MAX)
             record, ((_, result),) = execute_steps([step], self.records.get(key), stamp, WALL_MS)
-            self.records[key] = record or self.records[key]
+            self.records[key] = record or self.records.get(key)
             reply = op.AtomicReply(number, [result.stamp], [result.record], [], 1, 1)
         if self.is_hostile and isinstance(request, op.Atomic) and self.rng.random() < 0.03:
             reply = op.Refused(number, op.FailureCode.UNAVAILABLE, "safety rests on no refusal")
         if self.copies():
             self.later(self.at, node, lambda: node.scheduler.on_reply(reply))
-
-    def read(self, key, level):
-        is_missed = self.is_hostile and level is Level.ONE and self.rng.random() < 0.2
-        return None if is_missed else self.records.get(key)
-
-    def keys(self, prefix):
-        rows = self.records.items()
-        return [key for key, each in rows if key.startswith(prefix) and not rec.expiry_of(each)]
 
     def run_for(self, seconds):
         until = self.now + seconds
@@ -155,13 +217,13 @@ class World:
                 (max(node.scheduler.wake_at, self.still_until[name]), -1, self.at, (node,))
                 for name, node in self.nodes.items()
             ]
-            event = min(self.events + wakes, key=lambda each: each[:2])
+            event = min(self.events[:1] + wakes, key=lambda each: each[:2])
             due_at, order, function, arguments = event
             if due_at > until:
                 self.now = until
                 return
             if order >= 0:  # the wake-up of a node has -1, and is not in the list
-                self.events.remove(event)
+                heappop(self.events)
             self.now = max(self.now, due_at)
             function(*arguments)
 
@@ -187,27 +249,53 @@ class World:
         return entry
 
 
+def disturb(world):
+    """Draw a fault. An owner loses its copy only while all others have theirs."""
+    rng, owners = world.rng, world.owners
+    name, dice = rng.choice(world.names), rng.random()
+    may_forget = len(owners.current) > 1 and all(map(world.is_caught_up, owners.everyone))
+    if dice < 0.03:
+        world.restart(name)
+    elif dice < 0.07:
+        world.still_until[name] = world.now + rng.uniform(0, 15)
+    elif dice < 0.11 and world.has_disks:
+        for each in rng.choice([[name], [name], world.names]):
+            world.cut_power(each)
+    elif dice < 0.17 and may_forget:
+        world.lose_disk(name)
+    elif owners.current == owners.target:
+        if dice > 0.95 and len({*world.views.values()}) == 1:
+            target = rng.sample(world.names, len(owners.current))
+            world.use_owners(owners.current, tuple(target))
+    elif all(map(world.is_caught_up, owners.target)):
+        world.use_owners(owners.target, owners.target)
+        for each in sorted({*owners.current} - {*owners.target}):
+            if dice < 0.5 and (may_forget or len(owners.current) == 1):
+                world.lose_disk(each)
+                break
+
+
 def played(seed):
-    """Run random transactions and faults, then heal; return the world and the final log."""
-    world = World(seed)
+    """Run random transactions and faults, then heal; return the world and the final list."""
+    replicas = (3, 3, 1, 3, 5, 2)[seed // 2 % 6]
+    names = tuple(f"n{number + 1}" for number in range(max(3, replicas + 1)))
+    world = World(seed, names, names[:replicas], has_disks=bool(seed % 2))
     rng = world.rng
     for number in range(120):
-        name, token = rng.choice(NODES), b"%d" % number
+        name, token = rng.choice(names), b"%d" % number
         key, value_bytes = b"k%d" % rng.randrange(12), rng.choice([0, 0, 20, 20, 300])
         change_of_key = [b"set", key, token.ljust(value_bytes)] if value_bytes else [b"del", key]
         if rng.random() < 0.7:
             world.submit(name, [b"rpush", b"log", token], [b"get", key], change_of_key)
         else:
             world.submit(name, [b"llen", b"log"], [b"get", key])
-        if rng.random() < 0.04:
-            world.restart(rng.choice(NODES))
-        elif rng.random() < 0.04:
-            world.still_until[rng.choice(NODES)] = world.now + rng.uniform(0, 15)
+        world.run_for(rng.choice([0, 0.005, 0.012]))
+        disturb(world)
         world.run_for(rng.choice([0, 0.005, 0.05, 1.5]))
     world.is_hostile = False
     world.run_for(40)
-    for name in NODES:
-        world.restart(name)
+    for name in names:
+        (world.cut_power if world.has_disks else world.restart)(name)
     final = world.submit("n1", [b"lrange", b"log", b"0", b"-1"])
     world.run_for(20)
     assert final["ending"] is Ending.DONE
@@ -229,7 +317,7 @@ def check(world, log):
         _, key, *value = writes[token]["commands"][2]
         states.append({**states[-1], key: value[0] if value else None})
     done = [each for each in history if each.get("ending") is Ending.DONE]
-    assert all(each.get("ending") is not Ending.REFUSED for each in history), "a page is lost"
+    assert all(each.get("ending") is not Ending.REFUSED for each in history), "the rows are lost"
     for each in done:
         (length, value), is_write = each["answers"], len(each["commands"]) == 3
         assert not is_write or log[length - 1 : length] == each["commands"][0][2:]
@@ -241,17 +329,15 @@ def check(world, log):
     return len(done)
 
 
-def unused_pages(world):
-    """Return the stored pages that the tree of database 16 does not reach."""
-    store, cache = world.nodes["n1"].store(16), PageCache()
-    pages = {*map(store.page_of, world.keys(page_prefix(16)))}
-    root = head_of(rec.value_of(world.records[register_key(16)])).root
-    while True:
-        try:
-            return pages - cache.reachable(root)
-        except MissingPagesError as missing:
-            parts = [world.records[key] for key in store.keys_of(missing.ids[0])]
-            cache.load(missing.ids[0], b"".join(map(rec.value_of, parts)))
+def check_copies(world):
+    """Check that all owners have the same rows, and that no other node has any."""
+    logs = {name: each[16] for name, each in world.logs.items() if 16 in each and each[16].origin}
+    leaders = [each.leader for each in world.nodes["n1"].states()] or [
+        world.nodes["n1"].sender(16).route.target
+    ]
+    assert {*world.owners.everyone} <= logs.keys() <= {*world.owners.everyone, *leaders}
+    first, *others = [[*Rows(each.table).scan(b"", b"\xff")] for each in logs.values()]
+    assert all(each == first for each in others), "the owners have different rows"
 
 
 def play(seed):
@@ -261,47 +347,14 @@ def play(seed):
         if len(each.get("answers", ())) == 3:
             each["answers"].pop()  # `check` needs no answer of the SET or DEL
     done = check(world, log)
-    assert not unused_pages(world)
-    return done, world.counts
+    check_copies(world)
+    return done, world
 
 
 @pytest.mark.slow
-def test_transactions_have_one_order_and_no_page_stays_unused():
-    results = [play(seed) for seed in range(8)]
-    assert sum(done for done, _ in results) > 8 * 60
-    pages = "pages_loaded", "page_reads_repeated", "pages_removed"
-    for name in ("repeats", "takeovers", "slices", "answers_held", *pages):
-        assert sum(getattr(counts, name) for _, counts in results) > 12, name
-
-
-def commit_without_condition(self, _, head):
-    body = bytes((rec.BYTES,)) + head.written()
-    return (yield from self._change(op.AtomicKind.REPLACE, body)).stamps[0]
-
-
-def repeat_by_executing(self, node, batch):
-    return (yield from self._run_all(node, batch.transactions))
-
-
-def sweep_without_commit(self, swept=leader._Term._swept):
-    self._space.add_keys((yield from swept(self)))
-    return []
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("owner", "name", "bug"),
-    [
-        (DatabaseStore, "commit", commit_without_condition),
-        (DatabaseStore, "confirm", lambda *_: iter(())),
-        (leader._Term, "_repeat", repeat_by_executing),
-        (DatabaseStore, "_has_all_values", lambda *_: True),
-        (leader._Term, "_swept", sweep_without_commit),
-        (space.DatabaseSpace, "sweep_soon", lambda *_: None),
-    ],
-)
-def test_a_planted_bug_is_found(monkeypatch, owner, name, bug):
-    monkeypatch.setattr(owner, name, bug)
-    monkeypatch.setitem(globals(), "run_and_check", OrderedDatabases.run)  # only its effect counts
-    with pytest.raises(AssertionError):
-        all(map(play, range(30)))
+def test_transactions_have_one_order_and_the_owners_converge():
+    results = [play(seed) for seed in range(12)]
+    assert sum(done for done, _ in results) > 12 * 50
+    for name in ("repeats", "takeovers", "slices", "answers_held"):
+        assert sum(getattr(world.counts, name) for _, world in results) > 12, name
+    assert sum(world.log_events["COPYING"] for _, world in results) > 12

@@ -201,6 +201,7 @@ class Replica:
         if part.life == self.life and not part.at and part.first > self._copied[0]:
             self._copy, self._copied = _IncomingCopy(), (part.first, 0)
             self._is_up_to_date = False
+            self.scheduler.nudge()
             if not part.is_member:  # frees the memory; the files stay until the copy is saved
                 self.log.install(Image(0, START, RowTable()))
         copy = self._copy if self._has_memory(is_member=part.is_member) else None
