@@ -1,11 +1,13 @@
-"""`python -m cluster.journal FILE ...`: shows what segments of a journal hold, and exports.
+"""`python -m cluster.journal FILE ...`: shows what journal segments, logs and exports hold.
 
 It only reads, so it may look at the files of a running node, and at damaged ones.
 """
 
 import argparse
 import sys
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -18,7 +20,10 @@ from cluster.core.types import CoreError
 from cluster.management.exports import export_file as exports
 from cluster.management.exports.unpacking import unpacked
 from cluster.parsing.values import with_home
+from cluster.redis.core.ordered.packing import UnpackError
 from cluster.redis.core.ordered.pieces import KeyPiece, name_of
+from cluster.redis.ordered.files.contents import EntryReader, Kind
+from cluster.redis.ordered.files.reading import first_head
 from cluster.services.journal.contents import head_of, states_of
 from cluster.services.journal.paged_file import PagedFile
 
@@ -40,6 +45,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
             data: Stored = PagedFile(path) if path.is_file() else path.read_bytes()
             with unpacked(data, _print_line) as content:
                 describe = described_export if exports.is_export(content) else described
+                if describe is described and first_head(content):
+                    describe = described_log
                 for line in describe(content, keys=given.keys):
                     _print_line(line)
         except (OSError, CoreError) as error:
@@ -92,6 +99,28 @@ def described(segment: Stored, *, keys: bool) -> Iterator[str]:
     yield from _listed("not used", flush_portions)
     rest = unreadable_after(segment, end)
     yield f"{frames} frames, {states} states of keys, {rest} unreadable bytes at the end"
+
+
+def described_log(segment: Stored, *, keys: bool) -> Iterator[str]:
+    """Yield lines about a segment of an ordered database. With `keys`, list its entries."""
+    head, reader, counts, end = first_head(segment), EntryReader(), Counter[int](), 0
+    assert head is not None, "the caller has recognized it"
+    yield (
+        f"segment {head.number} of node {head.node}, cluster {head.cluster}, ordered database "
+        f"{head.database}, origin {head.origin}, image at term {head.term}, commit {head.index}"
+    )
+    for found in frames_in(segment):
+        if isinstance(found, Damage):
+            yield f"damaged from byte {found.at} on"
+            continue
+        end, kind = found.end, int.from_bytes(found.content[:1])
+        counts[kind] += 1
+        with suppress(UnpackError):  # the entry's first chunks were in the damaged part
+            if keys and kind == Kind.CHUNK and (entry := reader.add(found.content)):
+                yield "term {}, commit {}: {} bytes".format(*entry.position, entry.size_bytes)
+    image = "a complete" if counts[Kind.END] else "an incomplete"
+    rest = unreadable_after(segment, end)
+    yield f"{counts.total()} frames, {image} image, {rest} unreadable bytes at the end"
 
 
 def described_export(data: Stored, *, keys: bool) -> Iterator[str]:

@@ -1,7 +1,8 @@
-"""Finds the newest complete commit of an ordered database in disk snapshots of different ages.
+"""Finds the newest complete commit of an ordered database in snapshots of releases up to 0.10.0.
 
 Pages never change, so a copy from any node and any time is valid, even if the page was removed
-later. `services.journal.history` explains why a recent enough commit exists.
+later. These releases kept compacted segments as `.history` files for 15 minutes. Snapshots that were
+all taken within that time therefore contain the whole commit that was current at the first one.
 """
 
 import sqlite3
@@ -10,13 +11,17 @@ from typing import Final
 
 import attrs
 
-from cluster.core.reserved_keys import DATABASES, PREFIX
+from cluster.core.reserved_keys import DATABASES, PREFIX, register_key
 from cluster.core.storage.clock import wall_ms_of
 from cluster.core.storage.record import has_value, value_of
-from cluster.redis.core.ordered.head import head_of
+from cluster.redis.core.ordered.log.register import registration_of
+from cluster.redis.core.ordered.migration.old_pages import (
+    PageId,
+    old_head_of,
+    page_keys,
+    page_prefix,
+)
 from cluster.redis.core.ordered.packing import unpacked
-from cluster.redis.core.ordered.storing import page_keys, page_prefix, register_key
-from cluster.redis.core.ordered.tree import EMPTY, PageId
 
 _REGISTERS: Final = {register_key(each): each for each in DATABASES}
 _SCHEMA: Final = """
@@ -58,8 +63,9 @@ class CommitIndex:
             if not (key.startswith(PREFIX) and record and has_value(record) and value_of(record)):
                 continue
             if key in _REGISTERS:
-                root = head_of(value_of(record)).root
-                self._db.execute(_ADD_HEAD, (_REGISTERS[key], root, wall_ms_of(record), record))
+                if head := registration_of(value_of(record)).old_head:
+                    row = _REGISTERS[key], old_head_of(head).root, wall_ms_of(record), record
+                    self._db.execute(_ADD_HEAD, row)
             else:
                 self._db.execute(
                     "INSERT OR IGNORE INTO parts VALUES (?, ?)", (key, value_of(record))
@@ -68,7 +74,7 @@ class CommitIndex:
     def newest_complete(self, database: int, required_ms: int) -> CompleteCommit | None:
         """Return the newest commit that lacks no page; it should include all up to this time."""
         prefix, is_recent = page_prefix(database), True
-        checked = {EMPTY: True}
+        checked = {b"": True}
 
         def is_complete(page: PageId) -> bool:
             if page not in checked:
@@ -80,7 +86,7 @@ class CommitIndex:
         for root, first_ms, record in self._db.execute(heads, (database,)):
             if is_complete(root):
                 values = {register_key(database): value_of(record)}
-                unread = [] if root == EMPTY else [root]
+                unread = [root] if root else []
                 while unread:
                     parts = self._parts(prefix, unread.pop())
                     values |= parts

@@ -1,21 +1,22 @@
 """Gathers the keys for `hypercache restore` from old or damaged journals or snapshots."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import closing, suppress
+from contextlib import closing
 from functools import partial
-from itertools import combinations, groupby
+from itertools import combinations
 from pathlib import Path
 from typing import TypeAlias
 
 import attrs
 
 from cluster.cli.backups.formats import ExportWriter
-from cluster.cli.backups.ordered_keys import may_have, piece_parts
+from cluster.cli.backups.offline_logs import OfflineLog, OfflineLogs, intact_parts, paged_table
+from cluster.cli.backups.ordered_keys import may_have
 from cluster.cli.terminal.quoting import harmless
 from cluster.core.journal.replay import Replay
 from cluster.core.journal.snapshots import DiskSnapshot, complete_in
 from cluster.core.key_limits import LISTED_KEYS_MAX
-from cluster.core.reserved_keys import DATABASES, PREFIX
+from cluster.core.reserved_keys import DATABASES, PREFIX, register_key
 from cluster.core.ring.cluster_ids import are_strangers
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingSpec
@@ -24,12 +25,10 @@ from cluster.core.types import CoreError, has_bit, partition_of, partition_shift
 from cluster.errors import ConfigError
 from cluster.management.diagnosis.answers import time_text
 from cluster.management.exports.export_file import PART_BYTES, ExportPart
-from cluster.redis.core.ordered.head import head_of
-from cluster.redis.core.ordered.packing import SIZE_BYTES, UnpackError
-from cluster.redis.core.ordered.pieces import name_of, weight_max
-from cluster.redis.core.ordered.snapshots import Loading, Snapshot, SnapshotPage
-from cluster.redis.core.ordered.storing import page_prefix, register_key
-from cluster.redis.core.ordered.tree import PageCache
+from cluster.redis.core.ordered.log.register import Registration, registration_of
+from cluster.redis.core.ordered.migration.old_pages import page_prefix
+from cluster.redis.core.ordered.packing import UnpackError
+from cluster.redis.core.ordered.table import RowTable
 from cluster.services.journal.files import DAMAGED, HISTORY
 from cluster.services.journal.offline import (
     ALL,
@@ -58,6 +57,7 @@ class RestoredRecords:
         locks: number of locks that were left out.
         ordered: the keys of ordered databases.
         lacking: says which snapshots are missing; empty if none is.
+        log_lines: say which log each ordered database is from.
     """
 
     journals: Sequence[OfflineJournal]
@@ -68,6 +68,7 @@ class RestoredRecords:
     locks: int
     ordered: Sequence[ExportPart]
     lacking: str
+    log_lines: Sequence[str]
 
     def lines(self) -> Iterator[str]:
         """Yield a line for each journal, which says from when it is."""
@@ -87,6 +88,7 @@ class RestoredRecords:
                     since = each.lost_after_ms and f", saved after {time_text(each.lost_after_ms)}"
                     text += f" ({each.lost_bytes:,} unreadable bytes{since or ''})"
             yield harmless(f"{each.file}: {text}")
+        yield from map(harmless, self.log_lines)
 
     def export(self, writer: ExportWriter) -> dict[str, int]:
         """Write the values that had not expired as an export; returns the counts."""
@@ -107,22 +109,8 @@ async def read_offline_journals(
     Raises:
         ConfigError: a directory has none or cannot be read, or they are of several clusters.
     """
-    newest = dict[bytes, bytes]()
     try:
-        files = [
-            each
-            for name in dict.fromkeys(directories)
-            for each in _files_in(name, is_snapshot=snapshots)
-        ]
-        # No snapshot is trusted until the rings and floors of all are known.
-        read = [await merge_journal(each, newest, 0 if snapshots else None) for each in files]
-        journals = [journal for journal, _ in read]
-        lacking = ""
-        if snapshots:
-            _refuse_strangers(journals)
-            journals, lacking = await _merge_trusted(files, read, newest)
-        else:
-            journals = _salvaged(files, journals, newest)
+        return await _read(list(dict.fromkeys(directories)), prefix, snapshots=snapshots)
     except NotADirectoryError as error:
         raise ConfigError(
             f"restore: {error.filename} is not a directory: name a --data-dir; a backup is read by "
@@ -131,14 +119,28 @@ async def read_offline_journals(
     except OSError as error:
         name = error.filename or ", ".join(directories)
         raise ConfigError(f"restore: {name}: {error.strerror}") from error
-    clusters = sorted({each.cluster for each in journals} - {""})
+
+
+async def _read(directories: Sequence[str], prefix: bytes, *, snapshots: bool) -> RestoredRecords:
+    newest, logs = dict[bytes, bytes](), OfflineLogs(directories, are_snapshots=snapshots)
+    files = [each for name in directories for each in _files_in(name, logs)]
+    # No snapshot is trusted until the rings and floors of all are known.
+    read = [await merge_journal(each, newest, 0 if snapshots else None) for each in files]
+    journals = [journal for journal, _ in read]
+    lacking = ""
+    if snapshots:
+        _refuse_strangers(journals)
+        journals, lacking = await _merge_trusted(files, read, newest)
+    else:
+        journals = _salvaged(files, journals, newest)
+    clusters = sorted({*(x.cluster for x in journals), *(x.cluster for x in logs.heads)} - {""})
     if len(clusters) > 1:
         raise ConfigError(
             f"restore: the records belong to several clusters ({', '.join(clusters)}): copy the "
             "files of one into another directory; python -m cluster.journal FILE names their "
             "cluster"
         )
-    wall_ms = max(each.until_ms for each in journals)
+    wall_ms = max((0, *(x.until_ms for x in journals), *(x.wall_ms for x in logs.heads)))
     locks = [key for key, record in newest.items() if is_client_lease(key, record)]
     unwanted = [
         key for key, record in newest.items() if is_tombstone(record) or not key.startswith(prefix)
@@ -152,26 +154,40 @@ async def read_offline_journals(
         paths = [path for each in (*history, *files) for _, path in each]
         first_ms = min((x.until_ms for x in journals if x.until_ms and x.is_used), default=0)
         outdated = _use_complete_commits(paths, databases, values, first_ms)
-    ordered = [part for each in databases for part in database_parts(each, values, prefix, wall_ms)]
+    ordered, log_lines = list[ExportPart](), list[str]()
+    for database in databases:
+        parts, log = await _database_parts(database, logs, values, prefix, wall_ms)
+        ordered += parts
+        log_lines += [log.line(database)] if log else []
     ordered += [ExportPart(incomplete=each) for each in outdated]
     for key in {*locks, *unwanted, *reserved}:
         del newest[key]
     locks_left_out = sum(key.startswith(prefix) for key in locks)
     return RestoredRecords(
-        journals, wall_ms, "".join(clusters), prefix, newest, locks_left_out, ordered, lacking
+        journals,
+        wall_ms,
+        "".join(clusters),
+        prefix,
+        newest,
+        locks_left_out,
+        ordered,
+        lacking,
+        log_lines,
     )
 
 
-def _files_in(name: str, *, is_snapshot: bool) -> list[_Files]:
+def _files_in(name: str, logs: OfflineLogs) -> list[_Files]:
     """Return the segments of each journal to restore from a directory."""
-    listed = [segments_in(Path(name))] if is_snapshot else journals_in(Path(name))
+    listed = [segments_in(Path(name))] if logs.are_snapshots else journals_in(Path(name))
     if found := [each for each in (*listed, segments_in(Path(name), DAMAGED)) if each]:
         return found
-    if is_snapshot:
+    if logs.are_snapshots:
         raise ConfigError(f"restore: {name} has no journal: name a copy of a --data-dir")
+    if logs.has_any_in(name):
+        return []
     raise ConfigError(
-        f"restore: there are no quarantined records in {name}: it has no journal-*.old or "
-        f"journal-*{DAMAGED}; to read its current journal, add --snapshots"
+        f"restore: there are no quarantined records in {name}: it has no .old or "
+        f"{DAMAGED} files; to read its current journal, add --snapshots"
     )
 
 
@@ -251,11 +267,11 @@ def _refuse_strangers(journals: Sequence[OfflineJournal]) -> None:
 def _use_complete_commits(
     paths: Sequence[Path], databases: Sequence[int], values: dict[bytes, bytes], first_ms: int
 ) -> list[int]:
-    """Put the newest complete commit of each database into `values`, if it has one.
+    """Put the newest complete commit of each paged database into `values`, if it has one.
 
     Returns the databases in which that commit was replaced before the first snapshot.
     """
-    used = [each for each in databases if register_key(each) in values]
+    used = [each for each in databases if _is_paged(values, each)]
     if not used:
         return []
     import sqlite3  # noqa: PLC0415 - optional in Python builds, and no other command needs it
@@ -279,44 +295,36 @@ def _use_complete_commits(
     return outdated
 
 
-def database_parts(
-    database: int, values: Mapping[bytes, bytes], prefix: bytes, wall_ms: int
-) -> Iterator[ExportPart]:
-    """Yield the keys of a database as of its newest commit, up to the first page that is lost."""
-    front = page_prefix(database)
-    page_keys = sorted(key for key in values if key.startswith(front))
-    cache = PageCache()
-    # After the prefix, a key has the id of its page and the number of its part.
-    for page_id, keys in groupby(page_keys, lambda key: key[len(front) : -SIZE_BYTES]):
-        with suppress(UnpackError):  # it lacks a part, and so counts as lost
-            cache.load(page_id, b"".join(values[key] for key in keys))
-    head = values.get(register_key(database), b"")
-
-    def is_wanted(key: bytes) -> bool:
-        return name_of(database, key).startswith(prefix)
-
-    if page_keys and not head:  # the head is lost
-        yield ExportPart(incomplete=database)
-        return
-    with suppress(UnpackError):  # a head of a later release is reported below, too
-        snapshot = Snapshot(cache, head_of(head), wall_ms)
-        cursor = b""
-        while read := _without_loading(snapshot.pieces(cursor, is_wanted, weight_max(PART_BYTES))):
-            yield from piece_parts(database, read.pieces)
-            if read.cursor is None:
-                return
-            cursor = read.cursor
-    yield ExportPart(incomplete=database)
+def _is_paged(values: Mapping[bytes, bytes], database: int) -> bool:
+    """Whether the register says that a database has not been converted to a log."""
+    registration = _registration(values, database)
+    return bool(registration.old_head and not registration.members)
 
 
-def _without_loading(read: Loading[SnapshotPage]) -> SnapshotPage | None:
-    """Return the result of a read; None if it asks for a page that is not in the cache."""
+def _registration(values: Mapping[bytes, bytes], database: int) -> Registration:
     try:
-        next(read)
-    except StopIteration as stop:
-        result: SnapshotPage = stop.value
-        return result
-    return None
+        return registration_of(values.get(register_key(database), b""))
+    except UnpackError as error:
+        raise ConfigError(f"restore: ordered database {database}: {error}") from None
+
+
+async def _database_parts(
+    database: int, logs: OfflineLogs, values: Mapping[bytes, bytes], prefix: bytes, wall_ms: int
+) -> tuple[list[ExportPart], OfflineLog | None]:
+    """Return the keys of a database as of its newest commit, and the log that they are from."""
+    registration, log = _registration(values, database), None
+    if _is_paged(values, database):
+        table, lacks_rows = paged_table(database, registration.old_head, values)
+        is_incomplete = lacks_rows
+    else:
+        log, is_incomplete = await logs.best(database, registration.origin)
+        table, lacks_rows = (log.table, log.lacks_rows) if log else (RowTable(), False)
+        if log is None and not registration.term:  # the head of these pages is lost
+            is_incomplete = any(key.startswith(page_prefix(database)) for key in values)
+        elif logs.are_snapshots and registration.members:  # else the log may be still in use
+            is_incomplete |= log is None or log.position < registration.position
+    parts = [*intact_parts(database, table, prefix, wall_ms, lacks_rows=lacks_rows)]
+    return parts + [ExportPart(incomplete=database)] * is_incomplete, log
 
 
 def parts_with(records: Iterable[tuple[bytes, bytes]]) -> Iterator[ExportPart]:

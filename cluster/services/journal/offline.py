@@ -21,7 +21,7 @@ from cluster.core.storage.record import has_value
 from cluster.core.storage.unsaved import Portion
 from cluster.core.types import has_bit
 from cluster.services.journal.contents import states_of
-from cluster.services.journal.files import DAMAGED, HISTORY, OLD
+from cluster.services.journal.files import DAMAGED, HISTORY, JOURNAL, OLD
 from cluster.services.journal.loading import replay_segment, segment_of
 from cluster.services.journal.paged_file import PagedFile
 
@@ -79,9 +79,9 @@ def journals_in(directory: Path) -> Iterator[list[tuple[int, Path]]]:
     yield from journals.values()
 
 
-def segments_in(directory: Path, ending: str = "") -> list[tuple[int, Path]]:
+def segments_in(directory: Path, ending: str = "", series: str = JOURNAL) -> list[tuple[int, Path]]:
     """Return the numbers and files of the segments with an ending; raises `OSError`."""
-    name = re.compile(r"journal-([0-9]{10})" + re.escape(ending))
+    name = re.compile(series + r"-([0-9]{10})" + re.escape(ending))
     matches = ((name.fullmatch(path.name), path) for path in directory.iterdir())
     return sorted((int(match[1]), path) for match, path in matches if match)
 

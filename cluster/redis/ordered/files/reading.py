@@ -42,6 +42,7 @@ class LogSegment:
         entries: the entries of its image.
         last: its last readable frame.
         is_complete: whether it has an end mark.
+        lacks_rows: whether its image is incomplete or may be damaged.
         has_entries: whether any follow its image.
         is_damaged: whether something that had been synced is unreadable.
     """
@@ -54,6 +55,7 @@ class LogSegment:
     entries: list[Entry] = attrs.field(factory=list)
     last: JournalFrame = attrs.field(default=JournalFrame(b"", 0, 0))
     is_complete: bool = False
+    lacks_rows: bool = True
     has_entries: bool = False
     is_damaged: bool = False
 
@@ -134,6 +136,7 @@ async def _read_image(segment: LogSegment) -> LogSegment:
                     segment.entries += filter(None, [reader.add(content)])
                 case Kind.END:
                     segment.head, segment.is_complete = segment.head or head_of(content), True
+                    segment.lacks_rows = segment.is_damaged
         except UnpackError:
             segment.is_damaged = True
     return segment
