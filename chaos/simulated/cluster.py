@@ -44,10 +44,13 @@ from cluster.environment import (
 from cluster.errors import NodeFailed
 from cluster.net.interface import ConnectionLimits
 from cluster.net.simulation.network import MemoryNetwork
+from cluster.redis.ordered.files.series import LogSeries, load_logs
 from cluster.services.journal.loading import LoadedJournal, load_journal, quarantine_journal
 from cluster.services.journal.memory_files import MemoryFiles
 from cluster.wire.client_messages import RingRequest, RingState
 from cluster.wire.dissect import message_names
+
+type _Logs = dict[int, LogSeries] | None
 
 PORT: Final = 7946
 WALL_START_MS: Final = 1_700_000_000_000
@@ -296,7 +299,7 @@ class SimulatedCluster:
         )
         began_s = self.clock.current_time()
         life = Life(
-            self._make_node(config, environment, above, await self._load(config)), host, began_s
+            self._make_node(config, environment, above, *await self._load(config)), host, began_s
         )
         self._record(life)
         self.lives[name] = life
@@ -322,21 +325,23 @@ class SimulatedCluster:
             self.network.processor(host),
         )
 
-    async def _load(self, config: Config) -> LoadedJournal | None:
-        """Read a node's journal from its disk; None if it has no disk."""
+    async def _load(self, config: Config) -> tuple[LoadedJournal | None, _Logs]:
+        """Read a node's journal and logs from its disk; None if it has no disk."""
         if config.data_dir is None:
-            return None
+            return None, None
+        warn = logger.bind(node=config.node_id).error
         disk = self.disks.get(config.node_id) or self.set_disk(config.node_id)
-        return await load_journal(
+        journal = await load_journal(
             disk,
             cluster=config.cluster_name,
             node_id=config.node_id,
             partitions=config.virtual_nodes,
             replication_factor=config.replication_factor,
-            warn=logger.bind(node=config.node_id).error,
+            warn=warn,
             evicts_above=config.evicts_above,
             uncounted_bytes_max=config.tombstone_max_bytes,
         )
+        return journal, await load_logs(journal, config.cluster_name, config.node_id, warn)
 
     def _make_node(
         self,
@@ -344,6 +349,7 @@ class SimulatedCluster:
         environment: SimulatedEnvironment,
         above: BootId,
         journal: LoadedJournal | None,
+        logs: _Logs,
     ) -> Node:
         ports = {}
         for kind in config.resp_addresses:
@@ -357,6 +363,7 @@ class SimulatedCluster:
             above=above,
             emit_span=self.emit_span,
             journal=journal,
+            logs=logs,
         )
         node.system.on_crash.add(lambda report: self._crashed(node, report))
         return node
@@ -407,12 +414,12 @@ class SimulatedCluster:
                     boots_left = 0 if node.serving.is_set() else boots_left - 1
                 if not (node.outdated_by and boots_left):
                     raise
-                journal = await self._load(node.config)
+                journal, logs = await self._load(node.config)
                 if journal is not None and node.is_rolled_back:
                     journal.found.note_rolled_back()
                 life.earlier.append(node)
                 life.node = self._make_node(
-                    node.config, _environment_of(node), node.outdated_by, journal
+                    node.config, _environment_of(node), node.outdated_by, journal, logs
                 )
                 self._record(life)
                 task_status = trio.TASK_STATUS_IGNORED

@@ -48,6 +48,7 @@ from cluster.process.descriptors import ConnectionBudget
 from cluster.process.loop_steps import timed_steps
 from cluster.process.otlp import exported
 from cluster.process.reloaded_files import ReloadedFiles
+from cluster.redis.ordered.files.series import LogSeries, load_logs
 from cluster.redis.port.parsing import check_parser
 from cluster.redis.port.port import Handle, RespStream, SocketPort, open_resp
 from cluster.services.journal.files import Directory, startup_error
@@ -197,6 +198,7 @@ class Boots:
     async def _new_boot(self, emit_span: Callable[[EndedSpan], None] | None) -> Node:
         config, certificates = self._config, self._certificates
         journal = None if self._directory is None else await _load(config, self._directory)
+        logs = None if journal is None else await _load_logs(config, journal)
         if journal is not None and self._is_rolled_back:
             journal.found.note_rolled_back()
         environment, faults = _environment(
@@ -215,6 +217,7 @@ class Boots:
             emit_span=emit_span,
             certificates=certificates,
             journal=journal,
+            logs=logs,
             machine=self._machine,
             plugins=self._plugins,
         )
@@ -290,7 +293,7 @@ async def _load(config: Config, directory: Directory) -> LoadedJournal:
         if _has_only_replicas(config, journal.found):
             raise ConfigError(
                 f"{each}, and no other node has its keys: stop the clients, add the suffix "
-                f".damaged to all files {config.data_dir}/journal-??????????, start the node, and "
+                f".damaged to all files {config.data_dir}/*-??????????, start the node, and "
                 f"run hypercache restore {config.data_dir} --skip-existing ({DAMAGE_RUNBOOK})"
             )
         logger.error("{}: the other owners send its records again ({})", each, DAMAGE_RUNBOOK)
@@ -300,6 +303,18 @@ async def _load(config: Config, directory: Directory) -> LoadedJournal:
         logger.info("{} records loaded from {} in {:.1f} s", len(loaded), config.data_dir, took_s)
         _warn_if_over_limit(config, journal.found)
     return journal
+
+
+async def _load_logs(config: Config, journal: LoadedJournal) -> dict[int, LogSeries]:
+    began = trio.current_time()
+    try:
+        logs = await load_logs(journal, config.cluster_name, config.node_id, logger.error)
+    except OSError as error:
+        raise startup_error(f"{config.data_dir}", error) from None
+    if count := sum(each.log.table.row_count for each in logs.values()):
+        took_s = trio.current_time() - began
+        logger.info("{} rows of ordered databases loaded in {:.1f} s", count, took_s)
+    return logs
 
 
 def _has_only_replicas(config: Config, found: FoundJournal) -> bool:

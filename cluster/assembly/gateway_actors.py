@@ -34,6 +34,7 @@ from cluster.management.http.data_endpoints import DataEndpoints
 from cluster.net.tls.certificates import Certificates
 from cluster.process.descriptors import ConnectionBudget
 from cluster.redis.channels import Channels
+from cluster.redis.ordered.files.series import LogSeries
 from cluster.redis.port.actor import RedisActor
 from cluster.redis.port.command_log import CommandLog
 from cluster.redis.port.handlers import Services
@@ -73,6 +74,7 @@ class GatewayParts:
         on_bound: called with the bound address once the node is listening.
         http_listeners: listening sockets for HTTP; empty if HTTP is off.
         resp_ports: the Redis ports, if any.
+        logs: the files of the ordered databases; None without a disk.
         faults: fault injection controls, or None if fault injection is disabled.
         budget: connection limits.
         certificates: TLS certificates, or None if TLS is off.
@@ -90,6 +92,7 @@ class GatewayParts:
     budget: ConnectionBudget
     certificates: Certificates | None
     client_environment: Callable[[], Environment]
+    logs: Mapping[int, LogSeries] | None
 
 
 def gateway_spec(wiring: Wiring, gateway: GatewayParts, saved: KnownBoots | None) -> SupervisorSpec:
@@ -103,7 +106,7 @@ def gateway_spec(wiring: Wiring, gateway: GatewayParts, saved: KnownBoots | None
         boots.journals.merge(*saved.journals.as_rows())
     tickets = LastTickets()
     specs = [
-        ordered_spec(wiring, gateway.bind, gateway.client_environment),
+        ordered_spec(wiring, gateway.bind, gateway.client_environment, gateway.logs),
         ChildSpec("control", lambda: ControlActor(gateway.control()), mailbox=CONTROL_MAILBOX),
         ChildSpec("front_door", lambda: _front_door(wiring, gateway, boots, tickets)),
     ]

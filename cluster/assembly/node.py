@@ -58,6 +58,7 @@ from cluster.net.tcp.dns import addresses_of
 from cluster.net.tls.certificates import Certificates, TrustInItself
 from cluster.process.descriptors import BUDGET_MAX, ConnectionBudget
 from cluster.process.trace_recording import last_lines, recording
+from cluster.redis.ordered.files.series import LogSeries
 from cluster.redis.port.port import RespPort
 from cluster.services.decisions import record_decision
 from cluster.services.inboxes import ToHintQueue
@@ -94,7 +95,7 @@ class Node:
     `drained` is set when the node is asked to exit. The caller of `run` must then call `stop`.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0915 - one statement for each part
         self,
         config: Config,
         environment: Environment,
@@ -109,6 +110,7 @@ class Node:
         emit_span: Callable[[EndedSpan], None] | None = None,
         certificates: Certificates | None = None,
         journal: LoadedJournal | None = None,
+        logs: Mapping[int, LogSeries] | None = None,
         machine: MachineMemory | None = None,
         plugins: NodePlugins | None = None,
     ) -> None:
@@ -127,6 +129,7 @@ class Node:
             emit_span: receives the spans of traced requests, or None to disable spans.
             certificates: TLS certificates for HTTP and Redis. The transport gets them separately.
             journal: the journal loaded from disk, or None to keep records in memory only.
+            logs: the logs of the ordered databases, loaded from the same disk.
             machine: the process's memory, or None if the node shares a process or is simulated.
             plugins: the plug-ins, created from `config` by default. The caller must also install
                 the transport plug-in in `environment`.
@@ -168,6 +171,7 @@ class Node:
             machine=machine,
         )
         self.journal: Final = journal
+        self.logs: Final = logs
         self._log: Final = self._wiring.logger
         if found is not None and config.accept_old_journals:
             self._accept_old_journals(found)
@@ -306,6 +310,12 @@ class Node:
                 f"--data-dir: the journal is missing or incomplete ({saved.failure}): this node's "
                 "keys are lost unless other nodes have them"
             )
+        for each in (self.logs or {}).values():
+            if isinstance(each.failure, FileNotFoundError | NotADirectoryError):
+                return (
+                    f"--data-dir: the log of ordered database {each.database} is missing "
+                    f"({each.failure.strerror}): its keys are lost unless other nodes have them"
+                )
         if self.ledger.unsaved.is_empty:
             return ""
         behind_s = self.environment.now() - saved.at
@@ -398,6 +408,7 @@ class Node:
             budget=self.budget,
             certificates=self._certificates,
             client_environment=self._client_environment,
+            logs=self.logs,
         )
         return SupervisorSpec(
             "",

@@ -1,6 +1,6 @@
 """Builds the actor for ordered databases, with its script runner and internal client."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from importlib.util import find_spec
 from typing import Final
@@ -15,10 +15,11 @@ from cluster.gateway.own_client import ClientStore, OwnDriver
 from cluster.redis.core.commands.answers import Answer, ErrorCause
 from cluster.redis.core.event_setting import setting_of
 from cluster.redis.core.ordered.budget import TRANSACTION_VALUES
-from cluster.redis.core.ordered.log.stored import StoredLog
 from cluster.redis.core.ordered.runtime.host import ScriptCall, ScriptRunner
 from cluster.redis.core.ordered.runtime.limits import OrderedLimits
 from cluster.redis.ordered.actor import OrderedActor
+from cluster.redis.ordered.files.series import LogSeries
+from cluster.redis.ordered.files.writer import LogWriters
 from cluster.redis.port.keyspace import StoredKeys
 from cluster.redis.port.lua.bridge import ScriptLimits
 from cluster.redis.port.lua.runner import run_script
@@ -80,9 +81,15 @@ def _script_runner(wiring: Wiring, limits: OrderedLimits) -> ScriptRunner:
 
 
 def ordered_spec(
-    wiring: Wiring, bind: Callable[[], str], client_environment: Callable[[], Environment]
+    wiring: Wiring,
+    bind: Callable[[], str],
+    client_environment: Callable[[], Environment],
+    series: Mapping[int, LogSeries] | None,
 ) -> ChildSpec:
-    """Return the spec of the `ordered` actor. The callbacks configure its internal client."""
+    """Return the spec of the `ordered` actor.
+
+    The callbacks configure its internal client. `series` is None if the node has no disk.
+    """
     config = wiring.config
     limits = OrderedLimits(
         value_max=config.value_max_bytes,
@@ -115,7 +122,7 @@ def ordered_spec(
             raise found
         return found
 
-    logs = dict[int, StoredLog]()
+    logs = {number: each.log for number, each in (series or {}).items() if each.log.origin}
     return ChildSpec(
         "ordered",
         lambda: OrderedActor(
@@ -127,6 +134,7 @@ def ordered_spec(
             has_port=bool(config.resp_addresses),
             has_lua=find_spec("lupa") is not None,
             logs=logs,
+            files=None if series is None else LogWriters(wiring.node, config.cluster_name, series),
             event_setting=setting_of(config.notify_keyspace_events or ""),
         ),
         mailbox=MailboxSpec(capacity=MESSAGES_MAX, overflow=Overflow.REJECT),

@@ -1,6 +1,6 @@
 """The messages and inboxes of this wing's two actors: `ordered`, and the Redis port `resp`."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from math import inf
 from typing import TypeAlias, cast
 
@@ -174,8 +174,16 @@ class TakeEvents(Request[CommitsWithEvents]):
     """Asks for the keyspace events that have reached this node, as soon as there are any."""
 
 
+@attrs.frozen
+class DiskNews:
+    """From the writer of a log to its own actor, which calls `deliver` to get the report."""
+
+    deliver: Callable[[], None]
+
+
 ToOrdered: TypeAlias = (
-    StoreToOrdered
+    DiskNews
+    | StoreToOrdered
     # From the replicator.
     | Replies
     | CloseSlowClient

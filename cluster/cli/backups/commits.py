@@ -1,8 +1,8 @@
 """Finds the newest complete commit of an ordered database in snapshots of releases up to 0.10.0.
 
 Pages never change, so a copy from any node and any time is valid, even if the page was removed
-later. These releases kept compacted segments as `.history` files for 15 minutes. Snapshots that were
-all taken within that time therefore contain the whole commit that was current at the first one.
+later. These releases kept compacted segments as `.history` files for 15 minutes. Snapshots that
+were all taken within that time contain the whole commit that was current at the first one.
 """
 
 import sqlite3

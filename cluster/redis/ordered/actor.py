@@ -8,7 +8,7 @@ import random
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import cached_property, partial
 from math import inf
-from typing import Any, Final, TypeAlias, assert_never
+from typing import Any, Final, Protocol, TypeAlias, assert_never
 
 import attrs
 import trio
@@ -27,7 +27,8 @@ from cluster.redis.core.ordered.budget import BudgetAccess, LeaderBacklog
 from cluster.redis.core.ordered.chunking import batch_of
 from cluster.redis.core.ordered.confirmations import WARY_S, PopConfirmations
 from cluster.redis.core.ordered.databases import OrderedDatabases
-from cluster.redis.core.ordered.log.disk import OpenLogDisk
+from cluster.redis.core.ordered.log.disk import LogDisk, OpenLogDisk
+from cluster.redis.core.ordered.log.entries import Position
 from cluster.redis.core.ordered.log.owners import DatabaseOwners, owners_in
 from cluster.redis.core.ordered.log.register import VALUE_BYTES_MIN
 from cluster.redis.core.ordered.log.stored import StoredLog
@@ -57,6 +58,7 @@ from cluster.redis.messages import (
     CheckClients,
     ClientsLeft,
     ConfirmPop,
+    DiskNews,
     EndedTransaction,
     FromPort,
     GetQueues,
@@ -136,6 +138,22 @@ OrderedActorMessage: TypeAlias = ToOrdered | KeysListed | Refused | _Due | _Chec
 _Context: TypeAlias = Context[OrderedActorMessage]
 
 
+class LogFiles(Protocol):
+    """Saves the logs, in tasks of this actor that send it `DiskNews`."""
+
+    def open(
+        self,
+        ctx: _Context,
+        database: int,
+        log: StoredLog,
+        report: Callable[[Position | None], None],
+    ) -> LogDisk:
+        """See `OpenLogDisk`."""
+
+    async def finish(self) -> None:
+        """Save what is still queued."""
+
+
 class OrderedActor(Behaviour[OrderedActorMessage]):
     """See the module.
 
@@ -148,7 +166,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         has_port: whether this node has a Redis port.
         has_lua: whether it can run scripts.
         logs: the databases that this node holds. They outlive the actor.
-        open_disk: returns the files of a log; None: the node has no disk.
+        files: saves them; None: the node has no disk.
         event_setting: see `--notify-keyspace-events`.
     """
 
@@ -165,7 +183,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         has_port: bool,
         has_lua: bool,
         logs: dict[int, StoredLog],
-        open_disk: OpenLogDisk | None = None,
+        files: LogFiles | None = None,
         event_setting: EventSetting = OFF,
     ) -> None:
         self._ring: Final = FollowedRing()
@@ -173,7 +191,8 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         self._has_port: Final = has_port
         self._has_lua: Final = has_lua
         self._logs: Final = logs
-        self._open_disk: Final = open_disk
+        self._files: Final = files
+        self._open_disk: OpenLogDisk | None = None
         self._owners: Final[dict[int, DatabaseOwners]] = {}
         self._event_setting: Final = event_setting
         self._events: Final = WaitingEvents()
@@ -304,6 +323,8 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
     async def started(self, ctx: _Context) -> None:
         """Ask for the peers that can be reached, and for the ring."""
         self._budget.note_use(0)  # the work of an earlier incarnation is gone
+        if self._files is not None:
+            self._open_disk = partial(self._files.open, ctx)
         self._peers.subscribe(ctx, self._node)
         self._ring.subscribe(ctx, self._node)
         if self._has_port and ctx.incarnation > 1:
@@ -342,10 +363,12 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         return sorted({*ring, *self._reachable} - {self._node.node_id})
 
     async def stopping(self, ctx: _Context) -> None:
-        """Let the replicator forget this session."""
+        """Let the replicator forget this session, and finish the logs."""
         del ctx
         if self._session_id:
             tell_gone(self._node.refs.replicator, self._session_id, _CONNECTION)
+        if self._files is not None:
+            await self._files.finish()
 
     def receive(self, ctx: _Context, message: OrderedActorMessage) -> None:  # noqa: PLR0915 - one case for each message
         """Pass a message to the core; its output leaves in `settled`."""
@@ -358,6 +381,8 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
                 self._on_replies(ctx, message)
             case OrderedHeard():
                 self._on_heard(ctx, message)
+            case DiskNews():
+                message.deliver()
             case _Due():
                 self._timer.fired()
             case PopReceipt():

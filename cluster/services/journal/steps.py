@@ -6,7 +6,7 @@ would have to be woken instead, which costs a pass of the event loop at each ste
 """
 
 from collections.abc import Awaitable, Callable, Generator
-from typing import Any, Final
+from typing import Any, Final, Never
 
 from actors import Context
 from cluster.core.journal.flushes import JournalQuestion
@@ -29,7 +29,7 @@ class StepRunner[Q]:
 
     def __init__(
         self,
-        ctx: Context[Any],
+        ctx: Context[Never],
         steps: Steps[None, Q],
         ask: Callable[[Q], object],
         before_chore: Callable[[], None],

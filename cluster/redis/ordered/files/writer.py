@@ -12,9 +12,9 @@ lead up to entry 901, so that would be reported only after the end mark.
 
 import math
 from collections import deque
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 import attrs
 import trio
@@ -24,7 +24,8 @@ from cluster.core.journal.disk_errors import disk_remedy
 from cluster.core.journal.frames import START, framed
 from cluster.core.reserved_keys import database_label
 from cluster.redis.core.ordered.log.entries import Entry, Image, Position
-from cluster.redis.core.ordered.log.stored import ENTRY_MEMORY_BYTES
+from cluster.redis.core.ordered.log.stored import ENTRY_MEMORY_BYTES, StoredLog
+from cluster.redis.messages import DiskNews
 from cluster.redis.ordered.files.contents import SEAL, Kind, LogHead, image_contents, packed_chunk
 from cluster.redis.ordered.files.series import LogSeries
 from cluster.services.journal.appender import Append
@@ -38,6 +39,8 @@ PAUSE_S: Final = 0.005
 """Pause between two portions of a compaction, which limits it to 50 MB/s."""
 CHECK_S: Final = 3.0
 """How often the last write is sealed, and the files are checked to be still there."""
+FINISH_S: Final = 2.0
+"""How long a stopping node waits for its logs. Commits have been saved before their answers."""
 
 
 @attrs.frozen
@@ -53,6 +56,9 @@ class WriterLimits:
     segment_bytes: int = 4 << 20
     portion_bytes: int = 256 << 10
     queued_bytes: int = 32 << 20
+
+
+SMALL_LIMITS: Final = WriterLimits(segment_bytes=1500, portion_bytes=200, queued_bytes=6000)
 
 
 @attrs.define
@@ -100,7 +106,7 @@ class LogWriter:
 
     def __init__(
         self,
-        ctx: Context[Any],
+        ctx: Context[DiskNews],
         node: NodeContext,
         cluster: str,
         series: LogSeries,
@@ -111,7 +117,9 @@ class LogWriter:
         self._node: Final = node
         self._cluster: Final = cluster
         self._series: Final = series
-        self._report: Final = report
+        self._on_report: Final = report
+        self._news: Final = DiskNews(self._deliver)
+        self._unreported: Position | None = None
         self._limits: Final = limits
         self._counters: Final = DiskCounters(node.registry)
         self._leads_up = series.is_unchanged and bool(series.chain)
@@ -173,8 +181,17 @@ class LogWriter:
 
     def _abandon(self) -> None:
         """Drop all that is not written yet. Only a new image can then save the log."""
-        self._current = self._next = None
+        self._current = self._next = self._unreported = None
         self._leads_up = False
+
+    def _report(self, position: Position | None) -> None:
+        """Tell the actor. The position stays here, since the log may be replaced meanwhile."""
+        self._unreported = position or self._unreported
+        self._ctx.ref.hand_over(self._news, is_control=True)
+
+    def _deliver(self) -> None:
+        position, self._unreported = self._unreported, None
+        self._on_report(position)
 
     def _start(self) -> None:
         """Start the tasks when they are first needed, since an appender takes a thread."""
@@ -379,3 +396,34 @@ class LogWriter:
     def _log(self, level: str, text: str) -> None:
         label = database_label(self._series.database)
         self._node.log(level, f"--data-dir: ordered database {label} {text}")
+
+
+class LogWriters:
+    """The writers of one incarnation of the actor; see `LogFiles`."""
+
+    def __init__(self, node: NodeContext, cluster: str, series: Mapping[int, LogSeries]) -> None:
+        self._node: Final = node
+        self._cluster: Final = cluster
+        self._series: Final = series
+        self._writers: Final = list[LogWriter]()
+
+    def open(
+        self,
+        ctx: Context[DiskNews],
+        database: int,
+        log: StoredLog,
+        report: Callable[[Position | None], None],
+    ) -> LogWriter:
+        """Return the writer of a database. Its log is the loaded one, if there was one."""
+        self._series[database].log = log
+        is_small = self._node.environment.buggify("ordered_small_pages", 1.0)
+        limits = SMALL_LIMITS if is_small else WriterLimits()
+        writer = LogWriter(ctx, self._node, self._cluster, self._series[database], report, limits)
+        self._writers.append(writer)
+        return writer
+
+    async def finish(self) -> None:
+        """Save what is still queued, unless the disk is too slow."""
+        with trio.move_on_after(FINISH_S):
+            for writer in self._writers:
+                await writer.finish()

@@ -15,12 +15,11 @@ from cluster.core.telemetry.metrics import Registry
 from cluster.redis.core.ordered.log.entries import CLEAR, START, Entry, Image, Position, apply_chunk
 from cluster.redis.core.ordered.table import RowTable
 from cluster.redis.ordered.files.series import load_logs, series_name
-from cluster.redis.ordered.files.writer import LogWriter, WriterLimits
+from cluster.redis.ordered.files.writer import SMALL_LIMITS, LogWriter
 from cluster.services.journal.loading import LoadedJournal
 
 DATABASE = 16
 SERIES = series_name(DATABASE)
-SMALL = WriterLimits(segment_bytes=1500, portion_bytes=200, queued_bytes=6000)
 EMPTY = 0, START, {}
 
 
@@ -54,7 +53,7 @@ class Owner:
         states: those that a restart may find, oldest first. The first one was reported last.
     """
 
-    def __init__(self, series, rng, limits=SMALL):
+    def __init__(self, series, rng, limits=SMALL_LIMITS):
         self.series, self.log, self.rng, self.limits = series, series.log, rng, limits
         self.states = [state_of(self.log)]
         self.term = self.log.last.term
@@ -64,9 +63,11 @@ class Owner:
     async def running(self):
         """Run a new writer, like one incarnation of the actor."""
         async with trio.open_nursery() as nursery:
+            self.tasks = nursery
             ctx = SimpleNamespace(
                 now=trio.current_time,
                 start_task=nursery.start_soon,
+                ref=SimpleNamespace(hand_over=self._hand_over),
             )
             node = SimpleNamespace(
                 node_id="n1",
@@ -78,6 +79,18 @@ class Owner:
             self._give_image()
             yield self
             nursery.cancel_scope.cancel()
+
+    def _hand_over(self, news, **_):
+        """Like an actor, which is sometimes busy."""
+
+        async def later():
+            await trio.sleep(0.002)
+            news.deliver()
+
+        if self.rng.random() < 0.2:
+            self.tasks.start_soon(later)
+        else:
+            news.deliver()
 
     def _on_report(self, position):
         if position is None:
