@@ -116,10 +116,16 @@ ARGUMENTS: Final[Mapping[str, tuple[Parameter, ...]]] = {
         Parameter("first_database", "only the keys of database 0 of the Redis port", "boolean"),
     ),
     "databases": (
-        Parameter("check", "look for lost pages", "boolean"),
+        Parameter("check", "let nodes of release 0.10.0 look for lost pages", "boolean"),
         Parameter("find", "look for these keys: in base64, separated by commas"),
     ),
-    "ordered_export": (_DATABASE, _CURSOR, *_PREFIX, Parameter("export", "from the previous page")),
+    "ordered_export": (
+        _DATABASE,
+        _CURSOR,
+        *_PREFIX,
+        Parameter("export", "from the previous page"),
+        Parameter("rescue", "read this node's own rows, also unsaved ones", "boolean"),
+    ),
     "ordered_import": (
         _DATABASE,
         Parameter("pieces", "a packed list of pieces of keys", schema=BASE64),

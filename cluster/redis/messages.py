@@ -11,6 +11,7 @@ from cluster.errors import ClusterError
 from cluster.gateway.topics import AnswerTopic
 from cluster.redis.core.event_setting import EventSetting
 from cluster.redis.core.ordered.events.survey import EventSurvey
+from cluster.redis.core.ordered.inspecting import ExportPage, ExportRequest
 from cluster.redis.core.ordered.leading.queues import DatabaseQueues
 from cluster.redis.core.ordered.log.register import Registration
 from cluster.redis.core.ordered.runtime.flows import Absentees, RollCall
@@ -142,6 +143,27 @@ class ListDatabases(Request[dict[int, Registration]]):
 
 
 @attrs.frozen
+class ListOldPeers(Request[list[str]]):
+    """Asks for the reachable nodes of release 0.10.0, which store databases as pages."""
+
+
+@attrs.frozen
+class ContinueExport(Request[ExportPage]):
+    """Asks for a page of the rows that this node has pinned under a name; see `inspecting`."""
+
+    pin: str
+    request: ExportRequest
+
+
+@attrs.frozen
+class RescueRows(Request[tuple[ExportPage, bool]]):
+    """Begins an export of this node's own log, and asks whether its last entry is unsaved."""
+
+    token: str
+    request: ExportRequest
+
+
+@attrs.frozen
 class GetQueues(Request[list[DatabaseQueues]]):
     """Asks for the queues that this node reports, given whether it stores parts of databases."""
 
@@ -197,6 +219,9 @@ ToOrdered: TypeAlias = (
     # Requests.
     | RunTransaction
     | ListDatabases
+    | ListOldPeers
+    | ContinueExport
+    | RescueRows
     | GetQueues
     | ReadEventSetting
     | StoreEventSetting

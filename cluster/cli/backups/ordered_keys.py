@@ -1,19 +1,30 @@
 """Reads the keys of the ordered databases for an export, each database as of one commit."""
 
-from collections.abc import AsyncGenerator, Callable, Iterable, Iterator
+from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Mapping
+from contextlib import aclosing
 from functools import partial
 from itertools import groupby
 from typing import Any, Final
 
 from cluster.cli.asking import bytes_argument
 from cluster.cli.backups.retrying import Retry
+from cluster.cli.backups.stored_pages import fetch_old_table
 from cluster.client.control.key_listing import Control
-from cluster.errors import InternalError
-from cluster.management.exports.export_file import ExportPart
-from cluster.redis.core.ordered.pieces import KeyPiece, name_of, piece_in
+from cluster.core.reserved_keys import database_label
+from cluster.errors import InternalError, InvalidValue, TransientError, Unavailable
+from cluster.management.exports.export_file import PART_BYTES, ExportPart
+from cluster.redis.core.ordered.inspecting import within
+from cluster.redis.core.ordered.pieces import KeyPiece, name_of, piece_in, weight_max
+from cluster.redis.core.ordered.rows import Rows
+from cluster.redis.core.ordered.snapshots import Snapshot
+from cluster.redis.core.ordered.table import RowTable
 
 TIMEOUT_S: Final = 30.0
-"""For a request with pieces, which takes several commits or reads at its node."""
+"""For a request with pieces, which may have to wait for a failover."""
+
+
+class SnapshotLostError(Unavailable):
+    """Raised if the node that holds the rows for an export is gone, or has released them."""
 
 
 async def ordered_parts(
@@ -22,29 +33,67 @@ async def ordered_parts(
     """Yield the keys whose names have a prefix; report a damaged database, and mark it incomplete.
 
     Raises:
-        ClusterError: the nodes do not answer, or the one that knows the commit has stopped.
+        SnapshotLostError: a database was yielded only in part.
+        ClusterError: the nodes do not answer.
     """
     found = await retry(partial(control, "databases"))
-    ask = partial(control, "ordered_export", timeout=TIMEOUT_S)
     for row in found["databases"]:
         database = row["database"]
         if not may_have(database, prefix):
             continue
+        if "old_head" in row and (old := await fetch_old_table(control, database, row["old_head"])):
+            # Keys that have expired stay in the file, and an import skips them.
+            for part in table_parts(database, old, prefix, wall_ms=0):
+                yield part
+            continue
         damage = row["error"] if row.get("is_damaged") else ""
-        wanted = {"node": found["node"], "database": database, **bytes_argument("prefix", prefix)}
-        page: dict[str, Any] = {"export": "", "cursor": ""}
-        while page["cursor"] is not None and not damage:
-            place = {"export": page["export"], "cursor": page["cursor"]}
+        if not damage:
+            pages = export_pages(control, database, prefix, retry, node=found["node"])
             try:
-                page = await retry(partial(ask, **wanted, **place))
+                async with aclosing(pages):
+                    async for page in pages:
+                        for part in piece_parts(database, map(piece_in, page["pieces"])):
+                            yield part
             except InternalError as error:
                 damage = str(error)
-                break
-            for part in piece_parts(database, map(piece_in, page["pieces"])):
-                yield part
         if damage:
             warn(damage)
             yield ExportPart(incomplete=database)
+
+
+async def export_pages(
+    control: Control, database: int, prefix: bytes, retry: Retry, node: str, **first: bool
+) -> AsyncGenerator[Mapping[str, Any]]:
+    """Yield the answers to one export. It begins at `node`, with the arguments `first`."""
+    wanted = {"database": database, **bytes_argument("prefix", prefix)}
+    ask = partial(control, "ordered_export", timeout=TIMEOUT_S, **wanted)
+    page = await retry(partial(ask, node=node, **first))
+    yield page
+    while page["cursor"] is not None:
+        node = page.get("node", node)
+        try:
+            page = await retry(
+                partial(ask, node=node, export=page["export"], cursor=page["cursor"])
+            )
+        except InternalError:  # a node of release 0.10.0 misses pages
+            raise
+        except (InvalidValue, TransientError) as error:
+            label = database_label(database)
+            text = f"the snapshot of ordered database {label} on {node} is gone: {error}"
+            raise SnapshotLostError(text) from error
+        yield page
+
+
+def table_parts(
+    database: int, table: RowTable, prefix: bytes, wall_ms: int
+) -> Iterator[ExportPart]:
+    """Yield the keys of a table whose names have a prefix, and that had not expired at a time."""
+    snapshot, is_wanted = Snapshot(Rows(table), wall_ms), within(database, [prefix])
+    cursor: bytes | None = b""
+    while cursor is not None:
+        page = snapshot.pieces(cursor, is_wanted, weight_max(PART_BYTES))
+        yield from piece_parts(database, page.pieces)
+        cursor = page.cursor
 
 
 def may_have(database: int, prefix: bytes) -> bool:

@@ -11,17 +11,17 @@ from typing import Any, Final
 
 import attrs
 
-from cluster.cli.asking import bytes_argument
-from cluster.cli.backups.ordered_keys import may_have
-from cluster.cli.backups.restoring import database_parts
+from cluster.cli.backups.ordered_keys import export_pages, may_have, piece_parts, table_parts
 from cluster.cli.backups.retrying import Retry
+from cluster.cli.backups.stored_pages import old_table, pages_in_memory
 from cluster.cli.terminal.output import readable
 from cluster.client.control.answers import replicas_per_key
 from cluster.client.control.key_listing import Control
-from cluster.core.reserved_keys import DATABASES, PREFIX, database_label
+from cluster.core.reserved_keys import DATABASES, PREFIX, database_label, register_key
 from cluster.core.storage.record import value_of
 from cluster.management.exports.export_file import ExportPart
-from cluster.redis.core.ordered.storing import register_key
+from cluster.redis.core.ordered.log.register import registration_of
+from cluster.redis.core.ordered.pieces import piece_in
 
 UNSAVED: Final = "unsaved: "
 """Begins each line that names an unsaved key or database."""
@@ -53,7 +53,7 @@ class Rescue:
     _remark: Callable[[str], None]
 
     async def ordered_parts(self, wall_ms: int) -> AsyncGenerator[ExportPart]:
-        """Yield the keys of the ordered databases. As in a restore, their pages are held here."""
+        """Yield the keys of the ordered databases."""
         databases = [each for each in DATABASES if may_have(each, self._prefix)]
         values, unsaved = dict[bytes, bytes](), set[bytes]()
         if databases:
@@ -61,10 +61,24 @@ class Rescue:
                 values.update(zip(page["keys"], map(value_of, page["records"]), strict=True))
                 unsaved.update(page["unsaved"])
         for database in databases:
-            if register_key(database) in unsaved:
-                self._remark(f"{UNSAVED}last commit of ordered database {database_label(database)}")
-            for part in database_parts(database, values, self._prefix, wall_ms):
-                yield part
+            line = f"{UNSAVED}last commit of ordered database {database_label(database)}"
+            found = registration_of(values.get(register_key(database), b""))
+            if found.members:
+                node = found.leader if found.leader in found.members else found.members[0]
+                async for page in export_pages(
+                    self._control, database, self._prefix, self._retry, node, rescue=True
+                ):
+                    if page.get("is_unsaved"):
+                        self._remark(line)
+                    for part in piece_parts(database, map(piece_in, page["pieces"])):
+                        yield part
+            elif table := old_table(database, found.old_head, values):
+                if not found.term and register_key(database) in unsaved:
+                    self._remark(line)
+                for part in table_parts(database, table, self._prefix, wall_ms):
+                    yield part
+            else:
+                yield ExportPart(incomplete=database)
 
     async def pages(self) -> AsyncGenerator[dict[bytes, bytes]]:
         """Yield the records of all other keys."""
@@ -76,10 +90,6 @@ class Rescue:
 
     async def _pages(self, prefix: bytes) -> AsyncGenerator[Any]:
         ring = await self._retry(partial(self._control, "ring"))
-        ask = partial(self._control, "keys", rescue=True, **bytes_argument("prefix", prefix))
         for node in ring["nodes"]:
-            page = None
-            while page is None or page["cursor"]:
-                cursor = "" if page is None else page["cursor"]
-                page = await self._retry(partial(ask, node=node["id"], cursor=cursor))
+            async for page in pages_in_memory(self._control, self._retry, node["id"], prefix):
                 yield page

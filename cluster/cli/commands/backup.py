@@ -39,7 +39,7 @@ from cluster.cli.backups.json_lines import (
     parts_in,
     wrong_layout,
 )
-from cluster.cli.backups.ordered_keys import lacking_databases
+from cluster.cli.backups.ordered_keys import SnapshotLostError, lacking_databases
 from cluster.cli.backups.redis_link import is_url, linked, parse_url
 from cluster.cli.backups.replacing import keep_if_fuller
 from cluster.cli.backups.restoring import RestoredRecords, parts_with, read_offline_journals
@@ -206,7 +206,13 @@ async def _export(shell: Shell, arguments: argparse.Namespace) -> int:
         file.truncate(place.end)
         file.seek(place.end)
         try:
-            exporter = await _write_keys(shell, arguments, file, kind, place)
+            try:
+                exporter = await _write_keys(shell, arguments, file, kind, place)
+            except SnapshotLostError as error:  # so far, the file has only ordered databases
+                shell.output.remark(f"starting again, because {error}")
+                file.truncate(0)
+                file.seek(0)
+                exporter = await _write_keys(shell, arguments, file, kind, place := Place())
         except ClusterError:
             if place.keys and kind == BINARY:
                 shell.output.remark(
@@ -234,6 +240,8 @@ async def _export_to_stream(shell: Shell, arguments: argparse.Namespace, kind: s
         await _write_keys(shell, arguments, shell.output.data, kind, place := Place())
     except BrokenPipeError:
         raise Unavailable("the export is incomplete: its reader has closed the pipe") from None
+    except SnapshotLostError as error:
+        raise Unavailable(f"the export is incomplete, so run it again: {error}") from None
     return _report_missing(shell, lacking_databases(place.incomplete), "exported")
 
 

@@ -29,6 +29,8 @@ async def find_in_ordered(
     """
     try:
         rows = (await cache.control("databases"))["databases"]
+        if prefix and (row := next((each for each in rows if "error" in each), None)):
+            raise Unavailable(row["error"])
         used = [row["database"] for row in rows if row.get("keys") != 0]
         found = await _with_prefix(cache, used, prefix) if prefix else await _one(cache, used, keys)
     except ClusterError as error:

@@ -199,7 +199,13 @@ class ControlAccess:
     @cached_property
     def ordered(self) -> OrderedTopics:
         """Reads the ordered databases."""
-        return OrderedTopics(self._node, self._config.value_max_bytes)
+        return OrderedTopics(self._node, self._config.value_max_bytes, self._forward)
+
+    async def _forward(
+        self, member: str, topic: str, arguments: Mapping[str, Any], timeout_s: float
+    ) -> Any:
+        named = {**arguments, MEMBER: member}
+        return await pass_on(self._node, topic, named, timeout_s, UNRESTRICTED)
 
     async def scrape(self, asker: Identity) -> str:
         """Return the metrics as text, as an identity may see them."""

@@ -28,7 +28,7 @@ MEMBER: Final = "member"
 """The argument that names a member."""
 WITHIN: Final = "within_b64"
 """The argument that limits an answer to some key prefixes, in base64 and separated by commas."""
-NARROWED: Final = frozenset(("keys", "record", "evictions"))
+NARROWED: Final = frozenset(("keys", "record", "evictions", "ordered_export"))
 """Topics that take `WITHIN`."""
 ROWS: Final[Mapping[str, str]] = {
     "hot_keys": "keys",

@@ -20,8 +20,8 @@ from cluster.gateway.arguments import Arguments
 from cluster.gateway.bodies import text_or_b64
 from cluster.gateway.topics import NUMBER_MAX, ROWS_DEFAULT, ROWS_MAX, Topic
 from cluster.management.diagnosis.node_answers import METRICS
-from cluster.redis.core.ordered.key_sizes import SizeSearch
 from cluster.redis.core.ordered.pieces import name_of
+from cluster.redis.topics.key_sizes import SizeSearch
 from cluster.redis.topics.queues import reported_by
 from cluster.redis.topics.reading import OrderedTopics
 from cluster.services.asking import ask
@@ -293,10 +293,10 @@ class LargestKeys:
         """Take one step: list the databases at first, later search a page of the next one."""
         if self._cursors is None:
             reported = await reported_by(self._node, timeout_s)
-            self._cursors = {each.database: SizeSearch() for each in reported}
+            self._cursors = {x.database: SizeSearch(self._ordered, x.database) for x in reported}
             return
         database, search = next(iter(self._cursors.items()))
-        sizes = await self._ordered.at_last_commit(database, search.step, timeout_s)
+        sizes = await search.step(timeout_s)
         named = [(size, name_of(database, key)) for size, key in sizes]
         self._found = sorted([*self._found, *named], reverse=True)[:ROWS_MAX]
         if search.is_finished:

@@ -27,10 +27,11 @@ from cluster.redis.core.ordered.budget import BudgetAccess, LeaderBacklog
 from cluster.redis.core.ordered.chunking import batch_of
 from cluster.redis.core.ordered.confirmations import WARY_S, PopConfirmations
 from cluster.redis.core.ordered.databases import OrderedDatabases
+from cluster.redis.core.ordered.inspecting import NoSuchPinError
 from cluster.redis.core.ordered.log.disk import LogDisk, OpenLogDisk
 from cluster.redis.core.ordered.log.entries import Position
 from cluster.redis.core.ordered.log.owners import DatabaseOwners, owners_in
-from cluster.redis.core.ordered.log.register import VALUE_BYTES_MIN
+from cluster.redis.core.ordered.log.register import LOG_RELEASE, VALUE_BYTES_MIN
 from cluster.redis.core.ordered.log.stored import StoredLog
 from cluster.redis.core.ordered.packing import UnpackError
 from cluster.redis.core.ordered.pieces import name_of
@@ -58,15 +59,18 @@ from cluster.redis.messages import (
     CheckClients,
     ClientsLeft,
     ConfirmPop,
+    ContinueExport,
     DiskNews,
     EndedTransaction,
     FromPort,
     GetQueues,
     ListDatabases,
+    ListOldPeers,
     PopReceipt,
     PortStops,
     ReadEventSetting,
     RecordFailed,
+    RescueRows,
     RunTransaction,
     StoreEventSetting,
     SurveyEvents,
@@ -401,6 +405,13 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
                 self._on_run(ctx, message)
             case ListDatabases():
                 self._read(ctx.answer_later(message), self._core.registrations())
+            case ListOldPeers():
+                peers = self._peers.up
+                ctx.answer(message, [x for x in sorted(peers) if peers[x].release < LOG_RELEASE])
+            case ContinueExport():
+                self._on_continue_export(ctx, message)
+            case RescueRows():
+                self._on_rescue_rows(ctx, message)
             case AwaitRows():
                 self._on_await_rows(ctx, message)
             case GetQueues():
@@ -562,6 +573,17 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             reply.fail(Unavailable(f"the ordered databases do not know epoch {wait.epoch} yet"))
         else:
             self._read(reply, self._core.wait_until_caught_up(lambda: reply.open))
+
+    def _on_continue_export(self, ctx: _Context, read: ContinueExport) -> None:
+        try:
+            ctx.answer(read, self._core.inspections.continue_export(read.pin, read.request))
+        except NoSuchPinError as error:
+            ctx.fail(error)
+
+    def _on_rescue_rows(self, ctx: _Context, rescue: RescueRows) -> None:
+        replica = self._core.replicas.get(rescue.request.database)
+        flow = self._core.inspections.rescue(replica, rescue.token, rescue.request)
+        self._read(ctx.answer_later(rescue), flow)
 
     def _on_get_queues(self, ctx: _Context, get: GetQueues) -> None:
         if get.has_records or self._used:

@@ -1,57 +1,65 @@
-"""The control topics that read ordered databases, each answer as of one commit.
+"""The control topics that read ordered databases, by queries to their leaders (`inspecting`).
 
-They read the register and the pages, and so leave the leader alone. An export takes many answers.
-This node remembers its commit meanwhile, and has the leader keep the pages of that commit.
+The name of an export begins with the node that has its rows, and other nodes forward its requests
+there. While a database is still led by release 0.10.0, such a node answers for it.
 """
 
 import base64
-from collections.abc import Callable, Mapping
-from typing import Any, Final
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Any, Final, TypeAlias
 
 import attrs
 import trio
 
 from cluster.core.identity.identity import Identity, Scope
 from cluster.core.messages.operations import FailureDetail
-from cluster.core.reserved_keys import DATABASES
-from cluster.errors import ClusterError, InternalError, InvalidValue, Unavailable
+from cluster.core.reserved_keys import DATABASES, database_label
+from cluster.core.types import NodeId
+from cluster.errors import ClusterError, InvalidValue, Unavailable
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.topics import Topic
-from cluster.redis.core.ordered.pieces import name_of, weight_max
-from cluster.redis.core.ordered.snapshots import Loading, Snapshot
-from cluster.redis.core.ordered.tree import PageCache
-from cluster.redis.messages import ListDatabases, ReadHead, ReadPages, ordered_ref
+from cluster.redis.core.commands.answers import decoded
+from cluster.redis.core.ordered.inspecting import (
+    ExportPage,
+    ExportRequest,
+    Query,
+    commit_hash,
+    result_in,
+    within,
+)
+from cluster.redis.core.ordered.log.register import Registration
+from cluster.redis.core.ordered.pieces import piece_in, weight_max
+from cluster.redis.core.ordered.transactions import Ending, Transaction, TransactionKind, Words
+from cluster.redis.messages import (
+    ContinueExport,
+    ListDatabases,
+    ListOldPeers,
+    RescueRows,
+    RunTransaction,
+    ordered_ref,
+)
 from cluster.services.asking import ask
 from cluster.services.node_context import NodeContext
 
-KEEP_S: Final = 20.0
-KEEP_AGAIN_S: Final = 5.0
-"""How long the pages of an export stay after a request, and how often that is prolonged. This is
-short, since those of an export that is given up take memory meanwhile."""
-EXPORTS_MAX: Final = 16
-"""Commits that are remembered; beyond that, the export that has asked longest ago fails."""
-CACHE_BYTES: Final = 32 << 20
-"""Memory for the loaded pages of all exports."""
-CHECKED_MAX: Final = 64
-"""Pages of a database that `check` looks for."""
-ATTEMPTS_MAX: Final = 5
-"""Commits that one read tries."""
+Forward: TypeAlias = Callable[[NodeId, str, Mapping[str, Any], float], Awaitable[Any]]
+"""Asks a member with this node's credentials, given a topic, its arguments and a timeout."""
 
-LOST: Final = "has lost pages"
-_ID_BYTES: Final = 8
+ROW_SHARE: Final = 0.8
+"""After this share of its timeout, `databases` gives up on one database and reports the others."""
+_TOKEN_BYTES: Final = 8
 
 
-class _PageGoneError(Exception):
-    """Raised with the id of a page that does not exist."""
+@attrs.frozen
+class UsedDatabases:
+    """The registers of the databases that were ever used, and the peers of release 0.10.0."""
 
+    registrations: Mapping[int, Registration]
+    old_peers: list[NodeId]
 
-@attrs.define
-class _Export:
-    database: int
-    snapshot: Snapshot
-    kept_at: float
-    last: tuple[Any, Any] = None, None
-    """Its last request and answer, for a repeat after its pages are gone."""
+    def old_reader(self, database: int) -> NodeId:
+        """Return the node that answers for a database which it may still lead; else empty."""
+        found = self.registrations.get(database)
+        return self.old_peers[0] if self.old_peers and found and not found.term else ""
 
 
 def database_in(given: Arguments) -> int:
@@ -66,149 +74,144 @@ class OrderedTopics:
     Args:
         node: this node.
         value_max: its `--value-max`.
+        forward: asks another member.
     """
 
-    def __init__(self, node: NodeContext, value_max: int) -> None:
+    def __init__(self, node: NodeContext, value_max: int, forward: Forward) -> None:
         self._node: Final = node
         self._weight_max: Final = weight_max(value_max)
-        self._exports: Final[dict[str, _Export]] = {}
-        """By their names; the one that has asked longest ago is first."""
-        self._cache: Final = PageCache()
+        self._forward: Final = forward
         self.topics: Final[Mapping[str, Topic]] = {
             "databases": self._databases,
             "ordered_export": self._export,
         }
 
-    async def used(self, timeout_s: float) -> list[int]:
+    async def used(self, timeout_s: float) -> UsedDatabases:
         """The ordered databases that have ever been used."""
-        return await ask(ordered_ref(self._node), ListDatabases(), timeout_s)
+        own = ordered_ref(self._node)
+        registrations = await ask(own, ListDatabases(), timeout_s)
+        return UsedDatabases(registrations, await ask(own, ListOldPeers(), timeout_s))
+
+    async def inspect(self, database: int, query: Words, timeout_s: float) -> Any:
+        """Return the result of a query; None if the database was never used.
+
+        Raises:
+            ClusterError: it cannot be read. The detail is `LASTING` if its rows are lost.
+        """
+        return await self._inspect(await self.used(timeout_s), database, query, timeout_s)
+
+    async def _inspect(
+        self, used: UsedDatabases, database: int, query: Words, timeout_s: float
+    ) -> Any:
+        if database not in used.registrations:  # a transaction would create it
+            return None
+        label = f"ordered database {database_label(database)}"
+        if old_node := used.old_reader(database):
+            raise Unavailable(f"{label} is not upgraded yet: until it is, ask {old_node} instead")
+        run = RunTransaction(database, Transaction([query], TransactionKind.INSPECT))
+        outcome = await ask(ordered_ref(self._node), run, timeout_s)
+        if outcome.ending is not Ending.DONE:
+            error = Unavailable(f"{label}: {str(decoded(outcome.answers[0])).removeprefix('ERR ')}")
+            raise error.with_detail(FailureDetail.LASTING)
+        if not outcome.answers[0]:
+            raise Unavailable(f"{label}: its leader runs an earlier release; finish the upgrade")
+        return result_in(outcome.answers[0])
 
     async def _databases(self, given: Arguments, timeout_s: float) -> Any:
         """The ordered databases that were used, each with its leader and its number of `keys`.
 
-        `expires` counts those that expire, and `avg_ttl_ms` is an estimate. One that cannot be read
-        has only an `error`, and `is_damaged` if it has lost pages. With `check`, some pages are
-        looked for. With `find`, `found` is the index of the first of those keys that it has.
+        `expires` counts those that expire, and `avg_ttl_ms` is an estimate. With `find`, `found` is
+        the index of the first of those keys that it has. One that cannot be read has an `error`,
+        and `is_damaged` if its rows are lost. If it is still stored as pages, `old_head` is a hash
+        that identifies its last commit.
         """
-        checks, used = given.flag("check"), await self.used(timeout_s)
-        keys = _keys_to_find(given)
+        deadline = trio.current_time() + ROW_SHARE * timeout_s
+        checks, keys = given.flag("check"), _keys_to_find(given)
+        used = await self.used(timeout_s)
         rows: dict[int, dict[str, Any]] = {}
 
         async def read(database: int) -> None:
             is_seen = seen_by(given.asker, database, b"")
-            seen = {index: key for index, key in enumerate(keys) if is_seen(key)}
-            rows[database] = await self._database(database, seen, timeout_s, checks=checks)
+            seen = [(index, key) for index, key in enumerate(keys) if is_seen(key)]
+            left_s = max(0.0, deadline - trio.current_time())
+            try:
+                if old_node := used.old_reader(database):
+                    row = await self._old_row(old_node, database, seen, left_s, checks=checks)
+                else:
+                    row = await self._inspect(used, database, Query.SUMMARY.command(seen), left_s)
+            except ClusterError as error:
+                row = {"error": str(error), "is_damaged": error.detail == FailureDetail.LASTING}
+                if not (found := used.registrations[database]).members and found.old_head:
+                    row |= {"is_damaged": False, "old_head": commit_hash(found.old_head)}
+            rows[database] = {"database": database, **row}
 
         async with trio.open_nursery() as nursery:
-            for database in used:
+            for database in used.registrations:
                 nursery.start_soon(read, database)
-        return {"node": self._node.node_id, "databases": [rows[each] for each in used]}
+        return {"node": self._node.node_id, "databases": [rows[each] for each in sorted(rows)]}
 
-    async def _database(
-        self, database: int, wanted: Mapping[int, bytes], timeout_s: float, *, checks: bool
+    async def _old_row(
+        self,
+        old_node: NodeId,
+        database: int,
+        seen: list[tuple[int, bytes]],
+        timeout_s: float,
+        *,
+        checks: bool,
     ) -> dict[str, Any]:
-        def read(snapshot: Snapshot) -> Loading[dict[str, Any]]:
-            if checks:
-                yield from snapshot.verify(CHECKED_MAX)
-            keys = yield from snapshot.count()
-            expires, mean_ms = yield from snapshot.expiries()
-            leader = snapshot.head.leader
-            row = {"leader": leader, "keys": keys, "expires": expires, "avg_ttl_ms": mean_ms}
-            for index, key in wanted.items():
-                if (yield from snapshot.first_piece(key, 0)):
-                    return row | {"found": index}
-            return row
-
-        try:
-            return {"database": database, **await self.at_last_commit(database, read, timeout_s)}
-        except ClusterError as error:
-            is_damaged = error.detail == FailureDetail.LASTING
-            return {"database": database, "error": str(error), "is_damaged": is_damaged}
+        """The row of a database as a node of release 0.10.0 reports it."""
+        arguments: dict[str, Any] = {"check": checks}
+        if seen:
+            arguments["find"] = b",".join(base64.b64encode(key) for _, key in seen).decode()
+        body = await self._forward(old_node, "databases", arguments, timeout_s)
+        rows = {each["database"]: each for each in body["databases"]}
+        if (row := rows.get(database)) is None:
+            raise Unavailable(f"{old_node} does not know ordered database {database} yet")
+        return dict(row, found=seen[row["found"]][0]) if "found" in row else dict(row)
 
     async def _export(self, given: Arguments, timeout_s: float) -> Any:
         """The next `pieces` of a `database`, of the keys whose names have a `prefix`.
 
-        The first request has no `export` and no `cursor`. Further ones go to the same node, with
-        those of the answer before. The last answer has no `cursor`.
+        The first request has no `export` and no `cursor`. Further ones have those of the answer
+        before, and should go to its `node`, if it names one. The last answer has no `cursor`.
+
+        With `rescue`, the export begins without a commit, from this node's own rows. The answer
+        then says whether they have a change that `is_unsaved`.
         """
-        database = database_in(given)
+        database, own = database_in(given), ordered_ref(self._node)
+        prefixes = given.asker.within(given.raw("prefix"))
         cursor = cursor_in(given.text("cursor"))
-        now = self._node.environment.now()
-        name = given.text("export") or await self._begin_export(database, timeout_s)
-        export = self._exports.pop(name, None)
-        if export is None or export.database != database:
-            raise InvalidValue(f"{self._node.node_id} no longer has this export: start it again")
-        self._exports[name] = export
-        request = (cursor, given.asker.within(given.raw("prefix")))
-        root = export.snapshot.head.root
-        last_request, last_answer = export.last
-        if request == last_request:
-            return last_answer
-        if now >= export.kept_at + KEEP_AGAIN_S:
-            await ask(ordered_ref(self._node), ReadHead(database, KEEP_S, name, root), timeout_s)
-            export.kept_at = now
-        is_seen = seen_by(given.asker, database, given.raw("prefix"))
-        loading = export.snapshot.pieces(cursor, is_seen, self._weight_max)
-        try:
-            page = await self._loaded(database, self._cache, loading, timeout_s)
-        except _PageGoneError:
-            raise InternalError(
-                f"ordered database {database} {LOST} (see hypercache doctor), or has freed them "
-                f"since the export has paused for {KEEP_S - KEEP_AGAIN_S:g} s"
-            ) from None
-        self._cache.trim(0 if page.cursor is None else CACHE_BYTES)
-        pieces = [each.written() for each in page.pieces]
-        answer = {"export": name, "pieces": pieces, "cursor": page.cursor and page.cursor.hex()}
-        if page.cursor is None:
-            export.last = request, answer
-            await ask(ordered_ref(self._node), ReadHead(database, 0.0, name, root), timeout_s)
-        return answer
+        request = ExportRequest(database, cursor, prefixes, self._weight_max)
+        holder, _, pin = given.text("export").rpartition("/")
+        if holder and holder != self._node.node_id:
+            return await self._export_of(holder, pin, given, timeout_s)
+        if pin:
+            return _body_of(await ask(own, ContinueExport(pin, request), timeout_s))
+        token = self._node.environment.entropy(_TOKEN_BYTES).hex()
+        if given.flag("rescue"):
+            page, is_unsaved = await ask(own, RescueRows(token, request), timeout_s)
+            return _body_of(page) | {"is_unsaved": is_unsaved}
+        used = await self.used(timeout_s)
+        if old_node := used.old_reader(database):
+            return await self._export_of(old_node, "", given, timeout_s)
+        query = Query.EXPORT.command(token, cursor, prefixes, self._weight_max)
+        fields = await self._inspect(used, database, query, timeout_s)
+        return _body_of(ExportPage(*fields or ([], None, self._node.node_id, token)))
 
-    async def _begin_export(self, database: int, timeout_s: float) -> str:
-        """Have the pages of the last commit kept; returns the random name of the new export."""
-        environment = self._node.environment
-        name, now = environment.entropy(_ID_BYTES).hex(), environment.now()
-        head = await ask(ordered_ref(self._node), ReadHead(database, KEEP_S, name), timeout_s)
-        snapshot = Snapshot(self._cache, head, environment.wall_ms())
-        self._exports[name] = _Export(database, snapshot, now)
-        if len(self._exports) > EXPORTS_MAX:
-            del self._exports[next(iter(self._exports))]
-        return name
+    async def _export_of(self, holder: NodeId, pin: str, given: Arguments, timeout_s: float) -> Any:
+        """Ask another node for a page. That node does not know which keys the asker may see."""
+        arguments = {**given.given, "export": pin}
+        body = dict(await self._forward(holder, "ordered_export", arguments, timeout_s))
+        if given.asker.key_prefixes:
+            is_seen = seen_by(given.asker, database_in(given), b"")
+            body["pieces"] = [each for each in body["pieces"] if is_seen(piece_in(each).key)]
+        return body | {"export": f"{holder}/{pin or body['export']}"}
 
-    async def at_last_commit[T](
-        self, database: int, read: Callable[[Snapshot], Loading[T]], timeout_s: float
-    ) -> T:
-        """Read a database. A page that is gone was freed, unless the next commit needs it, too."""
-        gone = set[bytes]()
-        cache = PageCache()
-        for _ in range(ATTEMPTS_MAX):
-            head = await ask(ordered_ref(self._node), ReadHead(database), timeout_s)
-            snapshot = Snapshot(cache, head, self._node.environment.wall_ms())
-            try:
-                return await self._loaded(database, cache, read(snapshot), timeout_s)
-            except _PageGoneError as error:
-                page_id = error.args[0]
-                if page_id in gone:
-                    text = f"ordered database {database} {LOST}"
-                    raise Unavailable(text).with_detail(FailureDetail.LASTING) from None
-                gone.add(page_id)
-        raise Unavailable(f"ordered database {database} changes faster than this node reads it")
 
-    async def _loaded[T](
-        self, database: int, cache: PageCache, loading: Loading[T], timeout_s: float
-    ) -> T:
-        """Load the pages that a read asks for, and return its result."""
-        while True:
-            try:
-                ids = next(loading)
-            except StopIteration as stop:
-                result: T = stop.value
-                return result
-            pages = await ask(ordered_ref(self._node), ReadPages(database, ids), timeout_s)
-            if ids[0] not in pages:
-                raise _PageGoneError(ids[0])
-            for page_id, data in pages.items():
-                cache.load(page_id, data)
+def _body_of(page: ExportPage) -> dict[str, Any]:
+    cursor = page.cursor and page.cursor.hex()
+    name = f"{page.node}/{page.pin}"
+    return {"export": name, "node": page.node, "pieces": [*page.pieces], "cursor": cursor}
 
 
 def _keys_to_find(given: Arguments) -> list[bytes]:
@@ -231,5 +234,4 @@ def cursor_in(text: str) -> bytes:
 
 def seen_by(asker: Identity, database: int, prefix: bytes) -> Callable[[bytes], bool]:
     """A function that tells whether the name of a key has a prefix, and the asker may see it."""
-    prefixes = asker.within(prefix)
-    return lambda key: name_of(database, key).startswith(prefixes)
+    return within(database, asker.within(prefix))

@@ -10,9 +10,10 @@ from cluster.gateway.bodies import text_or_b64
 from cluster.management.http.browsing.readable import SHOWN_BYTES_MAX, content_of
 from cluster.management.http.key_patterns import matching
 from cluster.redis.core.commands.packed import Collection, Hash, Set, SortedSet, body_of_collection
+from cluster.redis.core.ordered.inspecting import Query
 from cluster.redis.core.ordered.pieces import STREAM, STRING, KeyPiece
-from cluster.redis.core.ordered.snapshots import Loading, Snapshot, stored_bytes
-from cluster.redis.topics.reading import OrderedTopics, cursor_in, seen_by
+from cluster.redis.core.ordered.snapshots import stored_bytes
+from cluster.redis.topics.reading import OrderedTopics, cursor_in
 
 SAMPLE_WEIGHT: Final = 2048
 """The size of a collection is estimated from so much of it."""
@@ -32,40 +33,29 @@ class BrowsedOrdered:
 
     async def next_used(self, after: int) -> int | None:
         """The first database that was used and has a higher number."""
-        return next((x for x in await self._reader.used(self._timeout_s) if x > after), None)
+        used = await self._reader.used(self._timeout_s)
+        return min((each for each in used.registrations if each > after), default=None)
 
     async def page(
         self, database: int, glob: bytes, cursor: str, asker: Identity
     ) -> tuple[list[Any], bytes | None]:
         """Some keys that match a glob, and the cursor of the next ones; None: there are none."""
-        start = cursor_in(cursor)
-        may_see = seen_by(asker, database, b"")
-        page = await self._reader.at_last_commit(
-            database, lambda snapshot: snapshot.keys(start, may_see), self._timeout_s
-        )
-        return [*map(text_or_b64, await matching(page.keys, glob))], page.cursor
+        query = Query.KEY_PAGE.command(cursor_in(cursor), asker.within(b""))
+        keys, after = await self._reader.inspect(database, query, self._timeout_s) or ([], None)
+        return [*map(text_or_b64, await matching(keys, glob))], after
 
     async def samples(
-        self, database: int, keys: Sequence[bytes], bytes_max: int
+        self, database: int, keys: Sequence[bytes], bytes_max: int, weight_max: int = SAMPLE_WEIGHT
     ) -> list[KeyPiece | None]:
         """Read the start of each key, until `bytes_max` is reached; None for an absent key."""
-
-        def read(snapshot: Snapshot) -> Loading[list[KeyPiece | None]]:
-            pieces = list[KeyPiece | None]()
-            room = bytes_max
-            while len(pieces) < len(keys) and room > 0:
-                piece = yield from snapshot.first_piece(keys[len(pieces)], SAMPLE_WEIGHT)
-                pieces.append(piece)
-                room -= piece.weight if piece else 0
-            return pieces
-
-        return await self._reader.at_last_commit(database, read, self._timeout_s)
+        query = Query.FIRST_PIECES.command(keys, weight_max, bytes_max)
+        found = await self._reader.inspect(database, query, self._timeout_s) or [None] * len(keys)
+        return [KeyPiece(*fields) if fields else None for fields in found]
 
     async def beginning(self, database: int, key: bytes) -> KeyPiece | None:
         """As much of a key as is shown; None if it is absent."""
-        return await self._reader.at_last_commit(
-            database, lambda snapshot: snapshot.first_piece(key, SHOWN_BYTES_MAX), self._timeout_s
-        )
+        (piece,) = await self.samples(database, [key], SHOWN_BYTES_MAX, SHOWN_BYTES_MAX)
+        return piece
 
 
 def summary_of_piece(piece: KeyPiece) -> dict[str, Any]:

@@ -16,12 +16,16 @@ from typing import Any, Final
 import attrs
 import msgpack
 
-from cluster.core.types import CoreError, NodeId
+from cluster.core.types import NODE_ID_CHARS_MAX, CoreError, NodeId, hash_of
+from cluster.redis.core.ordered.log.entries import apply_chunk
+from cluster.redis.core.ordered.log.replica import Replica
+from cluster.redis.core.ordered.log.takeover import DAMAGE_ROW
 from cluster.redis.core.ordered.pieces import name_of
 from cluster.redis.core.ordered.rows import Rows
 from cluster.redis.core.ordered.runtime.flows import Flow
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
 from cluster.redis.core.ordered.snapshots import Snapshot
+from cluster.redis.core.ordered.storing import StoreFailedError
 from cluster.redis.core.ordered.table import RowTable
 from cluster.redis.core.ordered.transactions import Words
 
@@ -118,6 +122,25 @@ class Inspections:
             self._keep(name, request.database, Snapshot(Rows(table.copy()), wall_ms))
         return page
 
+    def rescue(
+        self, replica: Replica | None, token: str, request: ExportRequest
+    ) -> Flow[tuple[ExportPage, bool]]:
+        """Begin an export of this node's log up to its last entry, committed or not.
+
+        Also returns whether that entry is unsaved. Raises `StoreFailedError`.
+        """
+        image = (yield from replica.imaging()) if replica else None
+        if replica is None or image is None or not image.origin:
+            raise StoreFailedError(f"{self._node} does not have its rows")
+        is_unsaved = replica.saved != replica.log.last
+        for entry in image.entries:
+            for chunk in entry.chunks:
+                apply_chunk(image.table, chunk)
+                yield from self._scheduler.pause()
+        if damage := image.table.get(DAMAGE_ROW):
+            raise StoreFailedError(damage.decode())
+        return self.begin_export(image.table, token, request), is_unsaved
+
     def continue_export(self, name: str, request: ExportRequest) -> ExportPage:
         """Return a page of a pin. Raises `NoSuchPinError`."""
         match self._pins.get(name):
@@ -130,7 +153,7 @@ class Inspections:
                 return page
         raise NoSuchPinError(
             f"{self._node} no longer has this export: the node has restarted, the export has "
-            f"paused for {KEEP_S:g} s, or {PINS_MAX} others have run since; start it again"
+            f"paused for {KEEP_S:g} s, or {PINS_MAX} others have run since"
         )
 
     def _page(self, snapshot: Snapshot, name: str, request: ExportRequest) -> ExportPage:
@@ -205,6 +228,11 @@ class _Queries:
         request = ExportRequest(self._database, cursor, tuple(prefixes), weight_max)
         page = self._inspections.begin_export(self._table, token, request)
         return attrs.astuple(page, recurse=False)
+
+
+def commit_hash(old_head: bytes) -> str:
+    """Identify the commit of a database that is still stored as pages, whoever leads it."""
+    return f"{hash_of(old_head[NODE_ID_CHARS_MAX:]):x}"
 
 
 def within(database: int, prefixes: Sequence[bytes]) -> Callable[[bytes], bool]:

@@ -18,6 +18,9 @@ from cluster.redis.core.ordered.packing import UnpackError
 VALUE_BYTES_MIN: Final = 1024
 """The least `--value-max`, which has to hold a registration."""
 
+LOG_RELEASE: Final = (0, 11, 0)
+"""The first release that knows format 2."""
+
 _PAGES, _LOG = b"\1", b"\2"
 
 

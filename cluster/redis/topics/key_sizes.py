@@ -2,13 +2,14 @@
 
 Members differ too much in size for a sample, and they lie apart from their keys, in the order of
 their collections' ids. So the first pass adds up the members of each id, and the second one reads
-the keys. Each pass reads its pages in order.
+the keys.
 """
 
 from collections import Counter
 from typing import Final
 
-from cluster.redis.core.ordered.snapshots import Loading, Snapshot
+from cluster.redis.core.ordered.inspecting import Query
+from cluster.redis.topics.reading import OrderedTopics
 
 COLLECTIONS_MAX: Final = 10_000
 """The sizes of at least so many of the largest collections are kept. Others count as empty."""
@@ -17,7 +18,9 @@ COLLECTIONS_MAX: Final = 10_000
 class SizeSearch:
     """One walk through a database. A step that raises has no effect, and can be repeated."""
 
-    def __init__(self) -> None:
+    def __init__(self, reader: OrderedTopics, database: int) -> None:
+        self._reader: Final = reader
+        self._database: Final = database
         self._member_bytes = Counter[int]()
         self._member_cursor: bytes | None = b""
         self._key_cursor: bytes | None = b""
@@ -27,16 +30,15 @@ class SizeSearch:
         """Whether all keys were returned."""
         return self._key_cursor is None
 
-    def step(self, snapshot: Snapshot) -> Loading[list[tuple[int, bytes]]]:
+    async def step(self, timeout_s: float) -> list[tuple[int, bytes]]:
         """Return the next pairs of size and key; none during the first pass."""
         if self._member_cursor is None:
-            assert self._key_cursor is not None, "the search is finished"
-            sizes, self._key_cursor = yield from snapshot.sizes(
-                self._key_cursor, self._member_bytes
-            )
-            return sizes
+            query = Query.SIZES.command(self._key_cursor)
+            keys, self._key_cursor = await self._reader.inspect(self._database, query, timeout_s)
+            return [(len(key) + size + self._member_bytes[id_], key) for key, size, id_ in keys]
         if len(self._member_bytes) > 2 * COLLECTIONS_MAX:
             self._member_bytes = Counter(dict(self._member_bytes.most_common(COLLECTIONS_MAX)))
-        more, self._member_cursor = yield from snapshot.member_bytes(self._member_cursor)
+        query = Query.MEMBER_BYTES.command(self._member_cursor)
+        more, self._member_cursor = await self._reader.inspect(self._database, query, timeout_s)
         self._member_bytes.update(more)
         return []
