@@ -12,9 +12,9 @@ import attrs
 from cluster.cli.backups.ordered_keys import table_parts
 from cluster.core.journal.frames import NewerFormatError
 from cluster.core.reserved_keys import DATABASES, database_label
+from cluster.core.types import KEY_BYTES_MAX
 from cluster.errors import ConfigError
 from cluster.management.exports.export_file import ExportPart
-from cluster.redis.core.ordered.commands.layout import KEY_BYTES_MAX
 from cluster.redis.core.ordered.log.entries import Position
 from cluster.redis.core.ordered.migration.old_pages import (
     OldRowReader,
@@ -124,7 +124,7 @@ async def _logs_in(files: Mapping[int, Path]) -> AsyncIterator[OfflineLog]:
         await apply_committed(log)
         is_damaged |= read.is_damaged
         if log.origin or is_damaged:
-            head, lacks_rows = base and base.head, base is None or base.lacks_rows
+            head, lacks_rows = (base.head, base.lacks_rows) if base else (None, True)
             yield OfflineLog(files[read.lowest], head, log.last, log.table, is_damaged, lacks_rows)
         segments = {number: data for number, data in segments.items() if number < read.lowest}
 

@@ -146,7 +146,7 @@ class Owner:
     async def saved(self):
         with trio.fail_after(30):
             while self.reported != self.log.last or self.writer.failure:  # noqa: ASYNC110
-                await trio.sleep(0.01)
+                await trio.sleep(0.001)
 
     async def check_power_cut(self, disk):
         """Load a copy of the disk as a power cut would leave it now."""
