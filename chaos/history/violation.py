@@ -40,8 +40,8 @@ SERIALIZABLE: Final = "strictly serializable"
 """The transactions of an ordered database fit into one order that respects real time."""
 QUEUES: Final = "queues"
 """Each element of a queue is popped once and in order, and wakes a pop that blocks."""
-PAGES_REMOVED: Final = "pages removed"
-"""No page of an ordered database stays that nothing refers to."""
+ROWS_REMOVED: Final = "rows removed"
+"""No row of an ordered database stays that belongs to no key."""
 KEYSPACE_EVENTS: Final = "keyspace events"
 """A subscriber hears the events of all commits in their order, or loses its connection."""
 CHANNELS: Final = "channels"
@@ -114,7 +114,7 @@ PROPERTIES: Final = (
     CONVERGENCE,
     CONVERGENCE_AFTER_READS,
     OWNERS_ONLY,
-    PAGES_REMOVED,
+    ROWS_REMOVED,
     PLANNED_SHARES,
     PLANNED_MOVES,
     UNDISTURBED,

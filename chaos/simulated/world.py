@@ -21,7 +21,7 @@ from actors import AskError, CrashReport, InjectedCrash, NoSuchActor
 from chaos.checkers.power_cuts import Doubt
 from chaos.clients.redis.link import RedisLink
 from chaos.errors import NotPossible, ScenarioError
-from chaos.simulated import clone, pages
+from chaos.simulated import clone, rows
 from chaos.simulated.cluster import ASK_TIMEOUT_S, POLL_S, WALL_START_MS, Life, SimulatedCluster
 from chaos.simulated.watch import (
     PERIOD_S,
@@ -48,7 +48,7 @@ from chaos.world.base import (
     UP,
     DifferingLeaf,
     DiskFault,
-    HeldPages,
+    HeldRows,
     Stop,
 )
 from chaos.world.faults import MS, FaultHandle, NetworkFault
@@ -413,20 +413,18 @@ class SimulatedWorld(World):
         expiry_ms = records.expiry_of(held)
         return f"{stamp}{kind}{f' expires {expiry_ms}' if expiry_ms else ''}"
 
-    async def held_pages(self, database: int) -> HeldPages:
-        """Compare the last commit of an ordered database with what the ready nodes hold."""
-        recovering = await self.recovering()
-        ready = [self.cluster[node] for node in self.up() if node not in recovering]
-        return await pages.held_pages(ready, database)
+    def held_rows(self, database: int) -> HeldRows:
+        """Compare the rows of an ordered database that the running nodes hold."""
+        return rows.held_rows([self.cluster[node] for node in self.up()], database)
 
     def led_databases(self) -> list[int]:
         """Return the ordered databases that a running node leads."""
-        return pages.led_databases(list(self.cluster.lives.values()))
+        return rows.led_databases(list(self.cluster.lives.values()))
 
-    def hasten_sweeps(self, *, ends_waits: bool = False) -> None:
-        """Let leaders of ordered databases look for unused pages now, and not in an hour."""
+    def end_waits(self) -> None:
+        """Make nodes stop waiting for clients to confirm pops, and for exports to continue."""
         for life in self.cluster.lives.values():
-            pages.hasten_sweeps(life, ends_waits=ends_waits)
+            rows.end_waits(life)
 
     async def traffic(self) -> dict[str, float]:
         """Return the number of frames, and the counters of each node's work."""

@@ -72,19 +72,19 @@ class DiskFault:
 
 
 @attrs.frozen
-class HeldPages:
-    """How the pages of an ordered database differ from its last commit.
+class HeldRows:
+    """What is wrong with the rows of an ordered database that the nodes hold.
 
     Attributes:
-        missing: pages that the commit references but that cannot be read.
-        unused: replicas of pages that the commit does not reference.
-        has_checkpoint_ahead: whether the leader still has to write a checkpoint.
+        differences: says for each owner that differs from the first one, in which row.
+        strangers: the nodes that hold rows but are not owners.
+        garbage: the rows that belong to no key.
         upkeep_at_s: when the leader next looks for expired keys; infinite if that is not scheduled.
     """
 
-    missing: list[str]
-    unused: list[str]
-    has_checkpoint_ahead: bool
+    differences: list[str]
+    strangers: list[str]
+    garbage: list[str]
     upkeep_at_s: float
 
 
@@ -441,21 +441,17 @@ class WorldBase(abc.ABC):
         """Return the periods whose writes may be lost because a majority crashed before syncing."""
         return []
 
-    async def held_pages(self, database: int) -> HeldPages:
-        """Compare the last commit of an ordered database with what the ready nodes hold."""
-        raise NotPossible(f"only simulated nodes show the pages of database {database}")
+    def held_rows(self, database: int) -> HeldRows:
+        """Compare the rows of an ordered database that the running nodes hold."""
+        raise NotPossible(f"only simulated nodes show the rows of database {database}")
 
     def led_databases(self) -> list[int]:
         """Return the ordered databases that have a leader, as far as this world can tell."""
         return []
 
-    def hasten_sweeps(self, *, ends_waits: bool = False) -> None:
-        """Make the leaders of ordered databases sweep unused pages now instead of in an hour.
-
-        With `ends_waits`, nodes also stop waiting for backups and for clients to confirm pops.
-        """
-        del ends_waits
-        raise NotPossible("only the sweeps of simulated nodes can be brought forward")
+    def end_waits(self) -> None:
+        """Make nodes stop waiting for clients to confirm pops, and for exports to continue."""
+        raise NotPossible("only the waits of simulated nodes can be ended")
 
     async def copy_of(self, node: str, key: str) -> str | None:
         """Return the version of `key` at `node` as a string, or None if the node has no replica."""

@@ -9,11 +9,11 @@
 5. If the load had subscribers, a new subscriber at each node receives the events of a key that is
    set and expires.
 6. A backup succeeds, and the elements of undone pops return to their queues.
-7. After a sweep, nodes hold exactly the pages of the last commit.
+7. All owners hold the same rows, other nodes hold none, and each row belongs to a key.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
 from itertools import cycle, product
 from math import inf
@@ -23,7 +23,7 @@ import attrs
 import trio
 
 from chaos.checkers.ordered import events, queues, serializable
-from chaos.checkers.phrases import contradiction, counted
+from chaos.checkers.phrases import contradiction
 from chaos.clients.ordered import at_rest, backups
 from chaos.clients.ordered.client import LOST, OrderedClient, Sending
 from chaos.clients.ordered.events import EventSubscriber, StampWriter
@@ -38,20 +38,21 @@ from chaos.clients.ordered.load import (
 )
 from chaos.errors import ScenarioError
 from chaos.history.violation import (
+    CONVERGENCE,
     DURABILITY,
     KEYSPACE_EVENTS,
     LIVENESS,
-    PAGES_REMOVED,
+    OWNERS_ONLY,
     QUEUES,
+    ROWS_REMOVED,
     Violation,
 )
-from chaos.world.base import CRASHED, HeldPages
+from chaos.world.base import CRASHED, HeldRows
 from chaos.world.faults import Faults
 from cluster.core.reserved_keys import DATABASES
 from cluster.environment import random_stream
 from cluster.errors import ClusterError
 from cluster.net.tcp.keep_alive import UNREACHABLE_AFTER_S
-from cluster.redis.topics import reading
 
 AT_REST_S: Final = 5.0
 """Seconds that a transaction may take in a healthy cluster."""
@@ -66,12 +67,12 @@ HEARD_ATTEMPTS: Final = 4
 """Maximum number of attempts at the keyspace event check. An attempt can fail because buggify sites
 still close links and disconnect subscribers.
 """
-SWEPT_S: Final = 40.0
-"""Seconds within which unreferenced pages must be removed."""
-SWEEP_S: Final = 3.0
-"""Seconds that a sweep takes in a healthy cluster."""
+CONVERGED_S: Final = 40.0
+"""Seconds within which the owners' rows must agree, and garbage must be removed."""
+UPKEEP_S: Final = 3.0
+"""Seconds that the removal of expired keys and garbage takes in a healthy cluster."""
 IDLE_BEGINS_S: Final = 5.0
-"""The longest expected delay between the page check and the idle check, in seconds."""
+"""The longest expected delay between the check of rows and the idle check, in seconds."""
 EXPIRY_WAITS: Final = 2
 """Maximum number of waits for keys to expire. A leader that stays busy fails the idle check."""
 PUT_BACK_S: Final = 2 * queues.PUT_BACK_S + UNREACHABLE_AFTER_S
@@ -139,8 +140,6 @@ class Transacting(Faults):
             ended.append(start(lambda c: self._writer(used, c).work(used.has_events, stopping)))
         for _ in range(plan.subscribers):
             self.spawn(self._subscribe, used, self.new_client())
-        if plan.sweep_s:
-            self.spawn(self._sweep, plan.sweep_s, stopping)
         if plan.backup_s:
             ended.append(trio.Event())
             self.spawn(self._take_backups, used.keys, plan.backup_s, stopping, ended[-1])
@@ -170,30 +169,15 @@ class Transacting(Faults):
         async with self._subscriber(used, name) as subscriber:
             await subscriber.listen(used.is_settled)
 
-    async def _sweep(self, every_s: float, stopping: trio.Event) -> None:
-        while not stopping.is_set():
-            self.hasten_sweeps()
-            await trio.sleep(every_s)
-
     async def _take_backups(
         self, keys: OrderedKeys, every_s: float, stopping: trio.Event, ended: trio.Event
     ) -> None:
-        """Take backups until `stopping` is set, and report any that fails because a page is lost.
-
-        A lost page is allowed if commits may be lost, or if the backup took longer than its pages
-        are retained. Other failures are expected during faults.
-        """
+        """Take backups until `stopping` is set. They may fail during faults."""
         rng = random_stream(self.seed, f"backups/{keys.database}/{len(self.clients)}")
         while not stopping.is_set():
-            began_s = self.now_s()
             ask = partial(self.ask, rng.choice(self.nodes))
-            try:
+            with suppress(ClusterError):
                 await backups.take_backup(keys, self._recorder, ask, backups.PAUSE_S)
-            except ClusterError as error:
-                took_s = self.now_s() - began_s + self._clocks_s
-                is_excused = self.may_lose_commits or took_s > reading.KEEP_S - reading.KEEP_AGAIN_S
-                if reading.LOST in str(error) and not is_excused:
-                    self.found([Violation(DURABILITY, f"a backup: {error}", at_s=self.now_s())])
             with trio.move_on_after(every_s):
                 await stopping.wait()
         ended.set()
@@ -315,15 +299,13 @@ class Transacting(Faults):
     async def _ordered_settle(self, timeout_s: float, idle_s: float) -> None:
         """Run the checks that the module docstring lists.
 
-        Unless `idle_s` is 0, an idle check follows. In that case, also wait for the leaders' last
-        checkpoints, and for keys that would expire during the check (as after clocks are set back).
+        Unless `idle_s` is 0, an idle check follows. In that case, also wait for keys that would
+        expire during the check (as after clocks are set back).
         """
         is_used = self._used or self.led_databases()
         if not is_used or not await self.demand_transactions(within_s=timeout_s):
             return
         began_s = self.now_s()
-        # Backups come last, because the unused pages that they retain may take up memory that
-        # another database needs.
         steps = self._check_at_rest, self._check_events, self._back_up
         for step, used in product(steps, self._used.values()):
             try:
@@ -333,23 +315,18 @@ class Transacting(Faults):
         self._healthy_span = began_s, self.now_s()
         known = len(self.violations)
         for _ in range(EXPIRY_WAITS):
-            wait_s = await self._check_all_pages(until_idle=bool(idle_s)) - self.now_s()
+            wait_s = await self._check_all_rows() - self.now_s()
             if not idle_s or wait_s > IDLE_BEGINS_S + idle_s or len(self.violations) > known:
                 return
-            await trio.sleep(max(0.0, wait_s) + SWEEP_S)
-        await self._check_all_pages(until_idle=True)
+            await trio.sleep(max(0.0, wait_s) + UPKEEP_S)
+        await self._check_all_rows()
 
-    async def _check_all_pages(self, *, until_idle: bool) -> float:
-        """Check the pages of each database, and return the earliest `HeldPages.upkeep_at_s`."""
-        upkeep_at_s = inf
+    async def _check_all_rows(self) -> float:
+        """Check the rows of each database, and return the earliest `HeldRows.upkeep_at_s`."""
+        self.end_waits()
         # A database that no client uses has upkeep too, once a node has taken it over.
-        for database in dict.fromkeys((*self._used, *self.led_databases())):
-            try:
-                held = await self._check_pages(database, until_idle=until_idle)
-                upkeep_at_s = min(upkeep_at_s, held.upkeep_at_s)
-            except ClusterError as error:
-                self._report_broken(database, f"for a reader of its pages: {error}")
-        return upkeep_at_s
+        databases = dict.fromkeys((*self._used, *self.led_databases()))
+        return min([inf, *[(await self._check_rows(each)).upkeep_at_s for each in databases]])
 
     async def _check_at_rest(self, used: _Used) -> None:
         """Wake the blocked clients, check the order in which pops are served, and read all keys."""
@@ -447,28 +424,21 @@ class Transacting(Faults):
             text = f"the client that blocks on {queue} did not get the element that was pushed."
             self.found([Violation(QUEUES, text, at_s=self.now_s())])
 
-    async def _check_pages(self, database: int, *, until_idle: bool) -> HeldPages:
-        """Sweep until no unused page is left, and report pages that are missing or stay unused.
-
-        With `until_idle`, also wait until the leader has written its last checkpoint.
-        """
-        deadline_s = self.now_s() + SWEPT_S
-        while True:
-            self.hasten_sweeps(ends_waits=True)
-            held = await self.held_pages(database)
-            is_busy = held.unused or (until_idle and held.has_checkpoint_ahead)
-            if held.missing or not is_busy or self.now_s() > deadline_s:
-                break
-            await trio.sleep(SWEEP_S)
-        text = f"the last commit of database {database}"
-        if held.missing:
-            lost = counted(len(held.missing), "lost page")
-            text = f"{text} refers to {lost}, such as {held.missing[0]}."
-            self.found([Violation(DURABILITY, text, at_s=self.now_s())])
-        elif held.unused:
-            unused = counted(len(held.unused), "page")
-            text = f"{text} does not need {unused}, such as {held.unused[0]}."
-            self.found([Violation(PAGES_REMOVED, text, at_s=self.now_s())])
+    async def _check_rows(self, database: int) -> HeldRows:
+        """Wait until the nodes hold exactly the rows that they need, or report what stays wrong."""
+        deadline_s = self.now_s() + CONVERGED_S
+        held = self.held_rows(database)
+        while (held.differences or held.strangers or held.garbage) and self.now_s() < deadline_s:
+            await trio.sleep(AGAIN_S)
+            held = self.held_rows(database)
+        for violated, found, text in (
+            (CONVERGENCE, held.differences, "{}"),
+            (OWNERS_ONLY, held.strangers, "{} holds rows, but is not an owner"),
+            (ROWS_REMOVED, held.garbage, "row {} belongs to no key"),
+        ):
+            if found:
+                problem = f"in database {database}, {text.format(found[0])}."
+                self.found([Violation(violated, problem, at_s=self.now_s())])
         return held
 
     def _check_transactions(self, *, is_undisturbed: bool = False) -> None:
@@ -481,4 +451,4 @@ class Transacting(Faults):
                 self.found(events.check(used.stamps, is_undisturbed=is_undisturbed))
             lost = LOST.removeprefix("ERR ")  # EXEC reports it after an EXECABORT prefix
             if refused := [each for each in transactions if lost in each.error]:
-                self.found([contradiction(DURABILITY, "a page is lost", refused[0])])
+                self.found([contradiction(DURABILITY, "a database is lost", refused[0])])

@@ -48,7 +48,7 @@ from chaos.history.violation import (
     IDLE_SILENCE,
     LIVENESS,
     OWNERS_ONLY,
-    PAGES_REMOVED,
+    ROWS_REMOVED,
     Violation,
 )
 from chaos.world.base import CRASHED, FAILED, PAUSED, RING, STOPPED, DifferingLeaf
@@ -78,7 +78,7 @@ PURGED_S: Final = 600.0
 """Seconds within which an owner purges a marker that another owner lacks."""
 OWN_KEYS_MAX: Final = 100
 """Maximum number of application keys to check if the history has no keys."""
-AT_REST: Final = (HINTS_DRAINED, CONVERGENCE, CONVERGENCE_AFTER_READS, OWNERS_ONLY, PAGES_REMOVED)
+AT_REST: Final = (HINTS_DRAINED, CONVERGENCE, CONVERGENCE_AFTER_READS, OWNERS_ONLY, ROWS_REMOVED)
 """The properties that are guaranteed only after the faults have ended."""
 NAMED_MAX: Final = 5
 SETTLE: Final = "settle"

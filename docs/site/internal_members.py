@@ -7,8 +7,8 @@ INTERNAL_MEMBERS = {
     "chaos.world.World": {
         "at_rest", "begins_readonly", "calls_so_far", "clock_error_ms", "clocks_apart_s",
         "confirmed", "connect", "demand_transactions", "differing_leaves", "doubts",
-        "event", "event_over", "evictions", "found", "has_disks", "has_redis", "hasten_sweeps",
-        "held_pages", "led_databases", "majority_crashes", "may_evict", "members", "memory_samples",
+        "event", "event_over", "evictions", "found", "has_disks", "has_redis", "end_waits",
+        "held_rows", "led_databases", "majority_crashes", "may_evict", "members", "memory_samples",
         "moment_s", "node", "node_failed", "ordered_client", "planned", "product_failed",
         "recorded", "redis_link", "redis_servers", "rings_apart", "samples", "select", "sessions",
         "slowness", "sync_interval_s", "take_evictions", "take_samples", "traces", "traffic",

@@ -104,7 +104,7 @@ def test_the_markdown_has_the_whole_reference():
     api = words("reference/client", "reference/testing", "internals/actors")
     assert {name for name in LISTED if name != "cluster"} <= api
     assert "Cache.get_many" in api
-    assert not api & {"attr_dict", "TIMEOUT_S_DEFAULT", "World.hasten_sweeps"}
+    assert not api & {"attr_dict", "TIMEOUT_S_DEFAULT", "World.end_waits"}
 
 
 @pytest.mark.nightly

@@ -17,9 +17,8 @@ from chaos.history.transactions import RecordedTransaction
 from cluster.errors import Unavailable
 
 ROOM_S: Final = 8.0
-"""A node near its limit is full while it still holds replaced pages. They are removed within two
-seconds, and the leader asks for room every second. Pages that a returning owner has brought back
-wait five seconds more, for a sweep."""
+"""A node near its limit stays full until the members of deleted collections are removed, and the
+leader has heard of that."""
 
 
 def _require_ok(done: RecordedTransaction) -> RecordedTransaction:

@@ -13,7 +13,7 @@ from chaos.history.transactions import RecordedTransaction
 from cluster.redis.core.ordered.pieces import piece_in
 
 PAUSE_S: Final = 1.5
-"""After the first answer: longer than pages stay that a commit has replaced."""
+"""After the first answer: long enough for many commits, and for a failover."""
 
 
 async def take_backup(
@@ -21,7 +21,7 @@ async def take_backup(
 ) -> None:
     """Export a database by the control topics of one node, and record what it holds.
 
-    Keys that expire are not judged: an export goes by the clock of its node, not the leader's.
+    Keys that expire are not judged: an export leaves them out without deleting them.
 
     Raises:
         ClusterError: it has failed.

@@ -27,8 +27,8 @@ FIRST_ORDERED: Final = 16
 PING_S: Final = 2.0
 """How often a client that waits for ever sends something, so that a broken connection ends."""
 
-LOST: Final = "ERR a part of this database is lost"
-"""How the error begins after which nothing was done, since a page is missing."""
+LOST: Final = "ERR this database is damaged"
+"""How the error begins after which nothing was done, since all owners have lost the rows."""
 
 _RUN: Final = (
     "local r, i = {}, 1 while ARGV[i] do local n = ARGV[i] + 0 "

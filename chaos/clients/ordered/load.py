@@ -70,7 +70,6 @@ class OrderedPlan:
         sleepers: how many further clients block on an empty queue, until `settle` fills it.
         workers: how many further clients take tasks as kombu does, but are slow to record them.
         ballast: bytes of the elements with which a further client fills memory; 0: there is none.
-        sweep_s: how often leaders are made to look for unused pages; 0: they decide.
         backup_s: the pause between two backups; 0: there are none.
         subscribers: how many further clients listen to keyspace events, until `settle`.
     """
@@ -85,7 +84,6 @@ class OrderedPlan:
     sleepers: int = 1
     workers: int = 0
     ballast: int = 0
-    sweep_s: float = 0.0
     backup_s: float = 0.0
     subscribers: int = 0
 

@@ -78,7 +78,6 @@ def ordered_loads(rng: random.Random, options: dict[str, Any], *, is_full: bool)
         "sleepers": rng.randint(0, 2),
         "workers": 2,
         "ballast": 2000 if is_full else rng.choice((0, 0, 0, SMALL_VALUE_BYTES)),
-        "sweep_s": rng.choice((0.0, 0.5, 2.0)),
         "subscribers": rng.choice((0, 2, 3)),
     }
     loads = [load]
