@@ -132,7 +132,12 @@ class OrderedDatabases:
 
         def behind() -> list[int]:
             owned = (x for x in logs if host.node in host.owners(x).everyone)
-            return [x for x in owned if not self._shared.replica(x).is_caught_up]
+            replicas = map(self._shared.replica, owned)
+            return [
+                each.database
+                for each in replicas
+                if not each.is_caught_up or each.promised < found[each.database].term
+            ]
 
         found = yield from self._registrations_once_readable()
         logs = [database for database, each in found.items() if each.members]

@@ -149,13 +149,17 @@ class World:
 
     def use_owners(self, current, target):
         """Decide the owners. Each node learns that a little later."""
-        self.owners = DatabaseOwners(current, target)
+        self.owners = DatabaseOwners(current, target, self.owners.epoch + 1)
         for name in self.names:
             self.later(self.tell_owners, name)
 
     def tell_owners(self, name):
-        self.views[name] = self.owners
-        self.at(self.nodes[name], self.nodes[name].on_ring_changed)
+        if self.still_until[name] > self.now:
+            event = self.still_until[name], next(self.order), self.tell_owners, (name,)
+            heappush(self.events, event)
+        else:
+            self.views[name] = self.owners
+            self.at(self.nodes[name], self.nodes[name].on_ring_changed)
 
     def later(self, function, *arguments):
         """Schedule a call within 10 ms; a hostile world delays a few by up to 12 s."""

@@ -39,6 +39,7 @@ class LogAppend:
         committed: the highest committed index.
         shared: the highest index that all owners have saved.
         members: the in-sync owners.
+        epoch: of the leader's ring.
     """
 
     term: int
@@ -48,6 +49,7 @@ class LogAppend:
     committed: int
     shared: int
     members: tuple[NodeId, ...]
+    epoch: int
     pieces: Sequence[EntryPiece]
 
 

@@ -18,6 +18,7 @@ class DatabaseOwners:
     current: tuple[NodeId, ...] = ()
     target: tuple[NodeId, ...] = ()
     """Equal to `current` unless the ring is changing."""
+    epoch: int = 0
 
     @cached_property
     def everyone(self) -> tuple[NodeId, ...]:
@@ -31,7 +32,8 @@ def owners_in(view: RingView | None, database: int) -> DatabaseOwners:
         return DatabaseOwners()
     partition = view.partition_of(register_key(database))
     rows = (each.rows[partition] for each in (view.table, view.target_table or view.table))
-    return DatabaseOwners(*(tuple(x.removeprefix(VOID_PREFIX) for x in row) for row in rows))
+    current, target = (tuple(x.removeprefix(VOID_PREFIX) for x in row) for row in rows)
+    return DatabaseOwners(current, target, view.epoch)
 
 
 def majority_among(owners: tuple[NodeId, ...], nodes: Iterable[NodeId]) -> list[NodeId]:

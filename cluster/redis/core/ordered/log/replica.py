@@ -70,7 +70,9 @@ class Replica:
         self.promised = 0
         self.leader: NodeId = ""
         self.members: tuple[NodeId, ...] = ()
-        self.is_confirmed = self._is_up_to_date = False
+        self.is_confirmed = False
+        self._up_to_date_in: int | None = None
+        """The ring epoch of the leader with which it was last up to date."""
         self.on_change: Callable[[], None] = lambda: None
         self._number = 0
         """Of that leader's latest request."""
@@ -105,9 +107,11 @@ class Replica:
     def is_caught_up(self) -> bool:
         """Whether it has the rows or cannot hold them, and the in-sync owners suffice for the target ring."""
         is_saved = self.saved != START or bool(self.disk_failure)
-        target = self._host.owners(self.database).target
-        has_rows = (self._is_up_to_date and is_saved) or self._retry_at < inf
-        return has_rows and has_majority(target, self.members)
+        owners, epoch = self._host.owners(self.database), self._up_to_date_in
+        # An earlier ring may have had the same owners, and others in between.
+        is_current = epoch is not None and epoch >= owners.epoch
+        has_rows = (is_current and is_saved) or self._retry_at < inf
+        return has_rows and has_majority(owners.target, self.members)
 
     def surveyed(self, number: int) -> LogSurveyed:
         """Answer a `LogSurvey`."""
@@ -124,13 +128,13 @@ class Replica:
     def promise(self, leader: NodeId, term: int) -> None:
         """Follow the leader of a higher term, which may be this node."""
         self.promised, self.leader, self._number = term, leader, 0
-        self._copy, self._copied, self._is_up_to_date = None, (0, 0), False
+        self._copy, self._copied, self._up_to_date_in = None, (0, 0), None
         self.on_change()
 
-    def note_up_to_date(self, members: tuple[NodeId, ...]) -> None:
-        """Note that this log has all entries that its leader has committed."""
+    def note_up_to_date(self, members: tuple[NodeId, ...], epoch: int) -> None:
+        """Note that this log has all entries that its leader has committed in a ring."""
         self.members = members
-        self.is_confirmed = self._is_up_to_date = True
+        self.is_confirmed, self._up_to_date_in = True, epoch
 
     def accept(self, entry: Entry) -> None:
         """Add an entry to the log if it fits there, and save it."""
@@ -180,14 +184,17 @@ class Replica:
         if not self._follows(node, append):
             return
         self.members = append.members
-        if self._has_memory(is_member=self._host.node in append.members) and append.origin == log.origin:
+        if (
+            self._has_memory(is_member=self._host.node in append.members)
+            and append.origin == log.origin
+        ):
             agreed = append.after.index if log.has(append.after) else 0
             for entry in self._joiner.joined(append.pieces):
                 self.accept(entry)
                 agreed = entry.position.index if log.has(entry.position) else agreed
             log.committed = max(log.committed, min(agreed, append.committed))
             if agreed >= append.committed > 0:
-                self.note_up_to_date(append.members)
+                self.note_up_to_date(append.members, append.epoch)
         if log.last == last or not self._disk or self._disk.failure:
             self._report()
         if log.apply_some():
@@ -200,7 +207,7 @@ class Replica:
             return
         if part.life == self.life and not part.at and part.first > self._copied[0]:
             self._copy, self._copied = _IncomingCopy(), (part.first, 0)
-            self._is_up_to_date = False
+            self._up_to_date_in = None
             self.scheduler.nudge()
             if not part.is_member:  # frees the memory; the files stay until the copy is saved
                 self.log.install(Image(0, START, RowTable()))
@@ -234,7 +241,7 @@ class Replica:
         """Drop the log from memory."""
         self.log.install(Image(0, START, RowTable()))
         self.life, self._saved = self._host.rng.getrandbits(_LIFE_BITS), START
-        self._copy, self.is_confirmed, self._is_up_to_date = None, False, False
+        self._copy, self.is_confirmed, self._up_to_date_in = None, False, None
 
     def _follows(self, node: NodeId, request: LogAppend | LogCopy) -> bool:
         """Note a leader's request. Returns False, and tells that leader, if it was replaced."""

@@ -135,7 +135,9 @@ class Replication:
         return [
             node
             for node, each in self.followers.items()
-            if each.status and not (each.status.is_failing or each.status.is_overrun) and each.shared_with(self._log)
+            if each.status
+            and not (each.status.is_failing or each.status.is_overrun)
+            and each.shared_with(self._log)
         ]
 
     # ------------------------------------------------------------------ rounds
@@ -151,7 +153,7 @@ class Replication:
         is_for_all = size_bytes > self._host.limits.part_bytes or not position.index % RACE_EVERY
         yield from self._round(size_bytes, is_for_all=is_for_all)
         log.note_committed()
-        self._replica.note_up_to_date(self.registration.members)
+        self._replica.note_up_to_date(self.registration.members, self._owners.epoch)
         self._replica.trim(self._shared if self.followers else log.committed)
 
     def confirm(self) -> Flow[None]:
@@ -245,7 +247,7 @@ class Replication:
         ready = [x for x in ranked if x in owners.everyone and self._has_answered(x, True)]
         current, target = (majority_among(x, ready) for x in (owners.current, owners.target))
         # The ring change may end at any moment once the members suffice for its target.
-        needs_target = has_majority(owners.target, members)
+        needs_target = not members or has_majority(owners.target, members)
         if not current or (needs_target and not target) or {*wished}.difference(ready):
             return ()
         return tuple(sorted({*current, *target}))
@@ -303,6 +305,11 @@ class Replication:
         self.followers = {
             x: self.followers.get(x) or Follower(x, now, None, self._number + 1) for x in others
         }
+        for follower in self.followers.values():
+            follower.due_at = now
+        self._urgent = self._urgent and [*self.followers]
+        if self._log.committed == self._log.last.index and self._lives:
+            self._replica.note_up_to_date(self.registration.members, self._owners.epoch)
         self._judge_members()
         self._timers.nudge()
 
@@ -421,7 +428,7 @@ class Replication:
         log, members = self._log, self.registration.members
         append = LogAppend(
             self.term, log.origin, follower.number, after, log.committed, self._shared,
-            members if self._lives else (), pieces,
+            members if self._lives else (), self._owners.epoch, pieces,
         )  # fmt: skip
         self._host.outbox.send(follower.node, self._replica.database, append)
 
