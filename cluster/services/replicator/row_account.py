@@ -27,6 +27,7 @@ class RowAccount:
         self.size_of: Final = sizes.size_of
         self._replicator: Final = replicator
         self._machine: Final = machine
+        self._is_full = False
 
     def note_use(self, size_bytes: int) -> None:
         """Set the size of the rows, and let the replicator evict values if necessary."""
@@ -37,8 +38,11 @@ class RowAccount:
     def is_full(self) -> bool:
         """Return whether the rows must not grow."""
         limit = self._replicas.memory_limit
-        if limit is None or limit.has_room_for_rows():
+        was_full = self._is_full
+        self._is_full = limit is not None and not limit.has_room_for_rows()
+        if limit is None or not self._is_full:
             return False
+        limit.refusals.value += not was_full  # leaders count the commands that they refuse
         self._replicator.tell(CheckMemory())  # the container may have more memory by now
         return True
 

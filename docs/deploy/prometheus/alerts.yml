@@ -60,7 +60,9 @@ groups:
           runbook: docs/alerts/HyperCacheDataLoss.md
 
       - alert: HyperCacheWritesRefused
-        expr: sum by (job) (rate(hypercache_dist_full_refusals_total[5m])) > 0
+        expr: |
+          sum by (job) (rate(hypercache_dist_full_refusals_total[5m])) > 0
+          or sum by (job) (rate(hypercache_dist_ordered_refused_full_total[5m])) > 0
         for: 5m
         labels: {severity: critical}
         annotations:
