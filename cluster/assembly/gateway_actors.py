@@ -106,7 +106,13 @@ def gateway_spec(wiring: Wiring, gateway: GatewayParts, saved: KnownBoots | None
         boots.journals.merge(*saved.journals.as_rows())
     tickets = LastTickets()
     specs = [
-        ordered_spec(wiring, gateway.bind, gateway.client_environment, gateway.logs),
+        ordered_spec(
+            wiring,
+            gateway.bind,
+            gateway.client_environment,
+            lambda: gateway.replica_reader().rows,
+            gateway.logs,
+        ),
         ChildSpec("control", lambda: ControlActor(gateway.control()), mailbox=CONTROL_MAILBOX),
         ChildSpec("front_door", lambda: _front_door(wiring, gateway, boots, tickets)),
     ]

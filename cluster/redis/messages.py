@@ -14,6 +14,7 @@ from cluster.redis.core.ordered.events.survey import EventSurvey
 from cluster.redis.core.ordered.inspecting import ExportPage, ExportRequest
 from cluster.redis.core.ordered.leading.queues import DatabaseQueues
 from cluster.redis.core.ordered.log.register import Registration
+from cluster.redis.core.ordered.log.reports import ReplicaState
 from cluster.redis.core.ordered.runtime.flows import Absentees, RollCall
 from cluster.redis.core.ordered.transactions import EventsCommitted, Transaction, TransactionOutcome
 from cluster.services.inboxes import StoreToOrdered, StoreToRedisPort
@@ -164,6 +165,11 @@ class RescueRows(Request[tuple[ExportPage, bool]]):
 
 
 @attrs.frozen
+class GetLogs(Request[list[ReplicaState]]):
+    """Asks for the state of each log that this node holds or follows."""
+
+
+@attrs.frozen
 class GetQueues(Request[list[DatabaseQueues]]):
     """Asks for the queues that this node reports, given whether it stores parts of databases."""
 
@@ -222,6 +228,7 @@ ToOrdered: TypeAlias = (
     | ListOldPeers
     | ContinueExport
     | RescueRows
+    | GetLogs
     | GetQueues
     | ReadEventSetting
     | StoreEventSetting

@@ -72,6 +72,10 @@ class Decision(_Code):
     COUNTS_AGAIN_ON = Term("counts again on")
     LEADS_DATABASE = Term("leads database {}", is_exclusive=True)
     STOPS_LEADING_DATABASE = Term("stops leading database {}", is_exclusive=True)
+    COUNTS_AS_IN_SYNC = Term("commits database {} together with")
+    COPIES_DATABASE = Term("copies database {} to")
+    MAY_HAVE_LOST_COMMITS = Term("may have lost the last commits of database {}")
+    HAS_LOST_DATABASE = Term("finds no owner with the rows of database {}")
     # Transfers and recovery
     BEGINS_TO_PULL_PARTITIONS = Term("begins to pull partitions")
     REFUSES_TO_PULL_PARTITIONS = Term("refuses to pull partitions (--no-rebalance)")

@@ -27,6 +27,7 @@ from cluster.management.diagnosis.answers import (
     ring_text,
 )
 from cluster.management.diagnosis.data_checks import check_ownership
+from cluster.management.diagnosis.ordered_checks import log_text, logs_of
 from cluster.management.diagnosis.situation import Situation
 from cluster.parsing.values import between, size_text, whole
 
@@ -100,8 +101,10 @@ async def _status(shell: Shell, arguments: argparse.Namespace) -> int:
         shell.output.json(report)
     else:
         _print_statuses(shell, answers)
+        logs = logs_of(answers)
         for row in databases:
-            shell.output.remark(f"ordered {database_text(row)}")
+            log = f"; {log_text(logs[row['database']])}" if row["database"] in logs else ""
+            shell.output.remark(f"ordered {database_text(row)}{log}")
     if ordered and ordered.error:
         shell.output.remark(f"the ordered databases cannot be read: {ordered.error}")
     if any(answer.body and answer.body.get("role") == "coordinator" for answer in answers):

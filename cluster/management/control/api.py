@@ -24,6 +24,7 @@ from cluster.core.messages.operations import FailureDetail
 from cluster.core.owners.availability import is_cut_off
 from cluster.core.ring.placement.limits import PLACEMENT_VERSION
 from cluster.core.ring.waiting import return_text
+from cluster.core.storage.memory.sizing import memory_max_within
 from cluster.core.telemetry.events import EventLog
 from cluster.core.telemetry.history import total_of
 from cluster.core.telemetry.metrics import Registry
@@ -62,7 +63,8 @@ from cluster.parsing.converter import plain
 from cluster.parsing.option_table import options_of, release
 from cluster.redis.channels import Channels
 from cluster.redis.core.event_setting import setting_of, text_of
-from cluster.redis.messages import redis_port_ref
+from cluster.redis.messages import GetLogs, ordered_ref, redis_port_ref
+from cluster.redis.ordered.log_reports import log_body
 from cluster.redis.topics.queues import queue_families, queues_topic, scrape
 from cluster.redis.topics.reading import OrderedTopics
 from cluster.redis.topics.storing import OrderedImport
@@ -125,6 +127,7 @@ def _records_status(statistics: Mapping[str, int], recovery: RecoveryStatus) -> 
         "records": statistics["records"],
         "bytes": statistics["records_bytes"],
         "memory_bytes": statistics["records_held_bytes"],
+        "row_bytes": statistics["records_row_bytes"],
         "too_small": recovery.is_too_small,
         "tombstone_bytes": statistics["records_marker_bytes"],
         "protected_bytes": statistics["records_protected_bytes"],
@@ -511,10 +514,10 @@ class ControlApi(ControlAccess):
     async def _status(self, given: Arguments, timeout_s: float) -> Any:
         """The state of this node: identity, ring, readiness, clock, sizes.
 
-        `keys` counts the keys that readers see, without those of ordered databases, which lie in
-        `ordered_records`; `records` also counts tombstones and expiry markers. `memory_bytes` is
-        the number that `memory_max` limits; 0 there means no limit. With a limit it leaves out
-        `tombstone_bytes`, the memory of keys that are gone, up to `tombstone_bytes_max`.
+        `keys` counts the keys that readers see, without those of ordered databases, which `logs`
+        describes; `records` also counts tombstones and expiry markers. `memory_bytes` is the number
+        that `memory_max` limits; 0 there means no limit. It includes `row_bytes`. With a limit it
+        leaves out `tombstone_bytes`, the memory of keys that are gone, up to `tombstone_bytes_max`.
         `disk` is None without `--data-dir`. `loss` is a `PossibleLoss`, or None.
         The `trouble` of a disk says why it holds up answers, and is empty if it does not.
         """
@@ -537,6 +540,8 @@ class ControlApi(ControlAccess):
             statistics = await ask(refs.replicator, GetReplicatorStatistics(), timeout_s)
             recovery = await ask(refs.replicator, GetRecovery(), timeout_s)
             body |= _records_status(statistics, recovery)
+            is_used = body["ordered_records"] or body["row_bytes"]
+            body["logs"] = await self._logs(timeout_s) if is_used else []
         if "journal" not in skipped:
             body["disk"] = await self._disk(timeout_s)
             if body["disk"] and recovery is not None:
@@ -576,6 +581,8 @@ class ControlApi(ControlAccess):
             "options": dict(self._shared_options),
             "keyspace_events": text_of(setting_of(self._config.notify_keyspace_events or "")),
             "memory_max": total_of(self.registry, "memory_limit_bytes"),
+            "memory_size": total_of(self.registry, "memory_limit_bytes")
+            or memory_max_within(total_of(self.registry, "container_memory_bytes")),
             "tombstone_bytes_max": self._config.tombstone_max_bytes,
             "placement": PLACEMENT_VERSION,
             "founds_alone": self._config.founding.founds_alone,
@@ -679,6 +686,14 @@ class ControlApi(ControlAccess):
             "events": [event_body(each) for each in self.events.after(after)],
             "last": self.events.last,
         }
+
+    async def _logs(self, timeout_s: float) -> list[dict[str, Any]]:
+        """The logs of ordered databases. A stalled actor hides them, but not the whole status."""
+        if not self.actor_health.delayed(["ordered"]):
+            with trio.move_on_after(timeout_s * DELAYED_SHARE):
+                states = await ask(ordered_ref(self._node), GetLogs(), timeout_s)
+                return [*map(log_body, states)]
+        return []
 
     async def _disk(self, timeout_s: float) -> dict[str, Any] | None:
         if self._node.refs.journal is None:

@@ -41,6 +41,7 @@ from cluster.management.diagnosis.checks import diagnose
 from cluster.management.diagnosis.findings import Survey
 from cluster.management.diagnosis.host_checks import may_share_hosts
 from cluster.management.diagnosis.node_answers import NodeAnswers
+from cluster.management.diagnosis.ordered_checks import logs_of
 from cluster.services.node_context import NodeContext
 
 INTERVAL_S: Final = float(STEP_S)
@@ -182,6 +183,7 @@ class Overview:
             "interval_s": max(INTERVAL_S, INTERVAL_PER_NODE_S * len(members)),
             "findings": findings_of(survey),
             "databases": databases,
+            "logs": [*logs_of(survey.statuses).values()],
             "summary": summary,
             "nodes": rows,
             "ring": {name: each for name, each in ring.items() if name != "nodes"},

@@ -100,7 +100,7 @@ def database_text(row: Mapping[str, Any]) -> str:
     """Describe one of the ordered databases in the answer to `databases`."""
     label = database_label(row["database"])
     if "error" in row:
-        problem = "lost pages" if row["is_damaged"] else row["error"]
+        problem = "lost data" if row["is_damaged"] else row["error"]
         return f"database {label}: {problem}"
     keys = "1 key" if row["keys"] == 1 else f"{row['keys']} keys"
     return f"database {label}: {keys}, led by {row['leader']}"

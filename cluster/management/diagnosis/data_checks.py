@@ -7,12 +7,11 @@ from typing import Final
 from cluster.client.control.answers import replicas_per_key
 from cluster.core.journal.disk_errors import DAMAGE_RUNBOOK
 from cluster.core.replicator.paxos.protected_room import Share
-from cluster.core.reserved_keys import database_label
+from cluster.core.reserved_keys import DATABASES
 from cluster.core.ring.plan import lone_founder_advice
 from cluster.core.ring.waiting import void_text
 from cluster.core.types import PERMILLE
 from cluster.management.diagnosis.advice import (
-    as_consequence,
     for_late_disks,
     for_replacing,
     for_too_small,
@@ -20,7 +19,7 @@ from cluster.management.diagnosis.advice import (
     when_settled,
     with_restarts,
 )
-from cluster.management.diagnosis.answers import Answer, database_text, span_text
+from cluster.management.diagnosis.answers import span_text
 from cluster.management.diagnosis.findings import (
     Check,
     Finding,
@@ -30,6 +29,7 @@ from cluster.management.diagnosis.findings import (
     share_text,
 )
 from cluster.management.diagnosis.node_answers import DAY_S, NodeAnswers, age_text
+from cluster.management.diagnosis.ordered_checks import check_ordered
 from cluster.management.diagnosis.situation import Situation
 from cluster.parsing.values import size_text
 
@@ -56,7 +56,7 @@ def check_data(situation: Situation) -> Iterator[Finding]:
     yield check_ownership(situation)
     yield _losses(situation)
     if situation.survey.databases is not None:
-        yield _ordered(situation, situation.survey.databases)
+        yield check_ordered(situation, situation.survey.databases)
     yield from _scripts(situation)
     yield _memory(situation)
     yield from _void(situation)
@@ -64,24 +64,6 @@ def check_data(situation: Situation) -> Iterator[Finding]:
         yield _disks(situation)
         yield _quarantined(situation)
     yield _certificates(nodes)
-
-
-def _ordered(situation: Situation, answer: Answer) -> Finding:
-    rows = [] if answer.body is None else answer.body["databases"]
-    wrong = answer.error or named(database_text(each) for each in rows if "error" in each)
-    headline = "Ordered databases cannot be read now"
-    advice = "if this persists, look for owners that are slow, or have trouble with their disks"
-    if situation.is_broken:
-        advice = as_consequence(situation)
-    if damaged := [database_label(each["database"]) for each in rows if each.get("is_damaged")]:
-        headline = f"Ordered database {', '.join(damaged)} has lost data"
-        advice = when_settled(
-            situation,
-            "some pages were lost on a majority of their owners: empty the database with "
-            "FLUSHDB, and import a backup if you have one; --data-dir prevents this",
-        )
-    well = named(map(database_text, rows))
-    return judged(Check.ORDERED, wrong, advice, well, headline=headline, is_warning=not damaged)
 
 
 def _scripts(situation: Situation) -> Iterator[Finding]:
@@ -127,6 +109,8 @@ def _memory(situation: Situation) -> Finding:
     too_small = situation.too_small
     full = [each for each in nodes if _is_nearly_full(each) or each.id in too_small]
     refused_per_hour = sum(each.in_an_hour("full_refusals_total") for each in full)
+    if full:  # leaders refuse these for the full owners
+        refused_per_hour += sum(each.in_an_hour("ordered_refused_full_total") for each in nodes)
     seen = [_memory_use_text(each) for each in full]
     headline = nodes_that((each.id for each in full), "is low on memory", "are low on memory")
     if evicted:
@@ -141,10 +125,11 @@ def _memory(situation: Situation) -> Finding:
     if any(map(_marker_bytes, full)):
         more_memory += ", or --tombstone-bytes-max"
     advice = f"use shorter TTLs; {with_restarts(situation, more_memory)}"
-    if any(each.status.get("ordered_records", 0) > each.status["keys"] for each in full):
+    if any(map(_is_mostly_ordered, full)):
+        more_for_rows = "raise --memory-max on all nodes, since each owner holds a database whole"
         advice = (
             "ordered databases are never evicted: let their queues drain, or delete keys "
-            f"(hypercache large-keys); otherwise {with_restarts(situation, more_memory)}"
+            f"(hypercache large-keys); otherwise {with_restarts(situation, more_for_rows)}"
         )
     if any(map(_marker_bytes, full)):
         advice = (
@@ -170,10 +155,19 @@ def _memory(situation: Situation) -> Finding:
     ).about(each.id for each in nodes if each in full or each.metric("evicted_total"))
 
 
+def _is_mostly_ordered(node: NodeAnswers) -> bool:
+    """Whether rows take most of its memory, or most of its records are pages of release 0.10.0."""
+    status = node.status
+    has_many_pages = status.get("ordered_records", 0) > max(status["keys"], len(DATABASES) + 1)
+    return bool(has_many_pages or 2 * status.get("row_bytes", 0) > status["memory_bytes"])
+
+
 def _memory_use_text(node: NodeAnswers) -> str:
     used = size_text(node.status["memory_bytes"])
     text = f"{node.id} uses {used} of {size_text(int(node.memory_size_bytes))}"
-    if node.status.get("ordered_records"):
+    if row_bytes := node.status.get("row_bytes"):
+        text += f", {size_text(row_bytes)} of it for ordered databases"
+    elif node.status.get("ordered_records"):
         text += f" for ordered databases and {node.status['keys']:,} other keys"
     if gone_bytes := _marker_bytes(node):
         text += f", {size_text(gone_bytes)} of it for tombstones"

@@ -53,6 +53,8 @@ METRICS: Final = (
     "resp_refused_total",
     "resp_refused_timestamp_seconds",
     "ordered_led",
+    "ordered_loss_timestamp_seconds",
+    "ordered_refused_full_total",
     "ordered_script_seconds",
     "ordered_unprotected_pops_total",
     "resident_memory_bytes",

@@ -45,6 +45,7 @@ from cluster.redis.core.ordered.runtime.flows import (
 )
 from cluster.redis.core.ordered.runtime.host import OrderedHost, ScriptRunner
 from cluster.redis.core.ordered.runtime.limits import OrderedLimits
+from cluster.redis.core.ordered.runtime.memory import RowMemory
 from cluster.redis.core.ordered.runtime.scheduler import NodeScheduler
 from cluster.redis.core.ordered.sending.pending import PendingTransaction
 from cluster.redis.core.ordered.sending.sender import DatabaseSender
@@ -63,6 +64,7 @@ from cluster.redis.messages import (
     DiskNews,
     EndedTransaction,
     FromPort,
+    GetLogs,
     GetQueues,
     ListDatabases,
     ListOldPeers,
@@ -81,6 +83,7 @@ from cluster.redis.messages import (
 )
 from cluster.redis.ordered import metrics
 from cluster.redis.ordered.coroutine import as_coroutine
+from cluster.redis.ordered.log_reports import LogReports
 from cluster.redis.ordered.waiting_events import WaitingEvents
 from cluster.services.asking import ask
 from cluster.services.call_records import quorum_failures
@@ -169,6 +172,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         list_keys: finds the pages that earlier releases wrote.
         has_port: whether this node has a Redis port.
         has_lua: whether it can run scripts.
+        memory: the node's memory for rows.
         logs: the databases that this node holds. They outlive the actor.
         files: saves them; None: the node has no disk.
         event_setting: see `--notify-keyspace-events`.
@@ -186,6 +190,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         *,
         has_port: bool,
         has_lua: bool,
+        memory: RowMemory,
         logs: dict[int, StoredLog],
         files: LogFiles | None = None,
         event_setting: EventSetting = OFF,
@@ -194,6 +199,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         self._peers: Final = FollowedPeers(node.trace)
         self._has_port: Final = has_port
         self._has_lua: Final = has_lua
+        self._memory: Final = memory
         self._logs: Final = logs
         self._files: Final = files
         self._open_disk: OpenLogDisk | None = None
@@ -226,6 +232,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         self._degraded_until = -inf
         self._drained: Reply[None] | None = None
         self._longest_script: Final = metrics.LongestScript(node.registry, node.environment.now)
+        self._log_reports: Final = LogReports(node, self._path)
         metrics.show(node.registry, self._counts, lambda: self._used)
 
     @cached_property
@@ -245,6 +252,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             members=self._members,
             owners=self._owners_of,
             logs=self._logs,
+            memory=self._memory,
             open_disk=self._open_disk,
             wary_until=self._wary_until,
             may_lead=self._may_lead,
@@ -257,6 +265,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             session=self._session_id,
             record=self._record,
             record_leading=self._record_leading,
+            record_event=self._log_reports.record,
             record_changes=self._record_changes,
             record_flush=self._record_flush,
             note_execution=self._note_execution,
@@ -414,6 +423,8 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
                 self._on_rescue_rows(ctx, message)
             case AwaitRows():
                 self._on_await_rows(ctx, message)
+            case GetLogs():
+                ctx.answer(message, self._core.states() if self._session_id else [])
             case GetQueues():
                 self._on_get_queues(ctx, message)
             case ReadEventSetting():
@@ -736,6 +747,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         if self._counts.slices and not self._has_closer:
             self._has_closer = True
             ctx.start_task(self._close_at_end, name="closer")
+        self._log_reports.follow(self._core)
         for level, text in self._core.take_log_lines():
             self._node.log(level, text)
         wake_at = self._scheduler.wake_at

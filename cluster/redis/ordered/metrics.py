@@ -121,6 +121,6 @@ def show(
     gauge("blocked", "Blocking pops currently waiting on this node.", lambda each: each.blocked)
     gauge(
         "damaged",
-        "Ordered databases led by this node that have lost pages.",
+        "Ordered databases led by this node that refuse commands because rows were lost.",
         lambda each: each.leader is not None and bool(each.leader.damage),
     )

@@ -2,7 +2,7 @@
 
 import { get } from "./api.js";
 import { compare, element, explained, fill, meter, Table } from "./dom.js";
-import { keyBase64, keyFrom, keyText, number, UNKNOWN } from "./format.js";
+import { bytes, databaseText, keyBase64, keyFrom, keyText, number, UNKNOWN } from "./format.js";
 import { changeProgress } from "./overview.js";
 import { field, staleText } from "./parts.js";
 import { ChangeForm } from "./ring-form.js";
@@ -20,6 +20,18 @@ const TERMS = [
   ["Synced", "During a change: how many of its new replicas the node has received. They count towards quorums once the change is complete."],
   ["Epoch", "The ring's version number. Each decision about a change increments it."],
 ];
+
+const LOG_COLUMNS = [
+  { label: "Database", of: (log) => databaseText(log.database) },
+  { label: "Leader", means: "The node that executes the database's commands.", of: (log) => log.leader || UNKNOWN },
+  { label: "Owners", means: "Each holds the whole database. Commits wait for those in sync, and the others follow.", wide: true, of: (log) => log.owner_states.map(ownerState) },
+  { label: "Commits", number: true, of: (log) => number(log.commits) },
+  { label: "Memory", means: "On each owner.", number: true, of: (log) => bytes(log.row_bytes) },
+];
+
+function ownerState({ node, text, is_well: isWell }, at) {
+  return element("span", {}, at ? ", " : "", `${node} `, element("span", { class: isWell ? "quiet" : "warning" }, `(${text})`));
+}
 
 export class RingPage {
   /** `key` is a key in base64 whose owners are shown at first. */
@@ -40,7 +52,10 @@ export class RingPage {
     for (const name of ["pointerleave", "focusout"]) this.table.root.addEventListener(name, () => this.picture.point());
     const lookup = element("div", { class: "lookup" }, field("Find the owners of a key", this.input), this.owners);
     this.shown = element("div", { class: "ring-parts", hidden: true }, this.picture.root, lookup, element("div", {}, this.table.root, explained("What these words mean", TERMS)));
-    this.root = element("div", { class: "ring" }, this.state, this.trouble, this.form.outcome, this.change, this.shown, this.form.root);
+    this.logs = new Table("Ordered databases", LOG_COLUMNS, { key: (log) => log.database });
+    this.logs.root.className = "ring-logs";
+    this.logs.root.hidden = true;
+    this.root = element("div", { class: "ring" }, this.state, this.trouble, this.form.outcome, this.change, this.shown, this.logs.root, this.form.root);
   }
 
   columns() {
@@ -59,6 +74,8 @@ export class RingPage {
 
   update(overview) {
     this.members = overview.nodes;
+    this.logs.root.hidden = !overview.logs?.length;
+    this.logs.update(overview.logs ?? []);
     this.look();
   }
 

@@ -106,25 +106,27 @@ class OrderedDatabases:
 
     def states(self) -> list[ReplicaState]:
         """The state of each database that this node holds or follows."""
-        states = []
-        for database, replica in sorted(self.replicas.items()):
-            owners, leading = self._host.owners(database).everyone, self._replication(database)
-            if replica.log.origin or (replica.leader and self._host.node in owners):
-                is_followed = leading or replica.leader in self._host.reachable
-                state = ReplicaState(
-                    database=database,
-                    leader=replica.leader if is_followed else "",
-                    term=replica.promised,
-                    position=replica.log.last,
-                    owners=owners,
-                    members=replica.members,
-                    memory_bytes=replica.memory_bytes,
-                    is_caught_up=replica.is_caught_up,
-                    disk_failure=replica.disk_failure,
-                    lags=leading.lags() if leading else (),
-                )
-                states.append(state)
-        return states
+        return [*filter(None, map(self.state_of, sorted(self.replicas)))]
+
+    def state_of(self, database: int) -> ReplicaState | None:
+        """The state of a database in `replicas`; None if this node neither holds nor follows it."""
+        replica, owners = self.replicas[database], self._host.owners(database).everyone
+        if not (replica.log.origin or (replica.leader and self._host.node in owners)):
+            return None
+        leading = self._replication(database)
+        is_followed = leading or replica.leader in self._host.reachable
+        return ReplicaState(
+            database=database,
+            leader=replica.leader if is_followed else "",
+            term=replica.promised,
+            position=replica.log.last,
+            owners=owners,
+            members=replica.members,
+            memory_bytes=replica.memory_bytes,
+            is_caught_up=replica.is_caught_up,
+            disk_failure=replica.disk_failure,
+            lags=leading.lags() if leading else (),
+        )
 
     def wait_until_caught_up(self, is_wanted: Callable[[], bool]) -> Flow[None]:
         """Wait until `Replica.is_caught_up` holds for each log of which this node is an owner."""

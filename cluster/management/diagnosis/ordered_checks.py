@@ -1,0 +1,150 @@
+"""Describes the logs of ordered databases, and checks them for `hypercache doctor`."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final, NamedTuple
+
+from cluster.core.reserved_keys import database_label
+from cluster.management.diagnosis.advice import as_consequence, when_settled
+from cluster.management.diagnosis.answers import Answer, database_text
+from cluster.management.diagnosis.findings import Check, Finding, judged, named
+from cluster.management.diagnosis.node_answers import DAY_S, age_text
+from cluster.management.diagnosis.situation import Situation
+from cluster.parsing.values import size_text
+
+LAG_S_MAX: Final = 5.0
+"""An owner that has lacked commits for this long is reported."""
+
+
+class _Problem(NamedTuple):
+    headline: str
+    seen: str
+    advice: str
+    is_warning: bool = False
+
+
+def logs_of(statuses: Sequence[Answer]) -> dict[int, dict[str, Any]]:
+    """Return the newest report on each database, preferably its leader's, with `owner_states`."""
+    reports = [
+        ((log["term"], log["leader"] == each.member.id, log["commits"]), log)
+        for each in statuses
+        for log in (each.body or {}).get("logs", ())
+    ]
+    logs = {log["database"]: log for _, log in sorted(reports, key=lambda each: each[0])}
+    return {
+        database: log | {"owner_states": [_owner_state(log, node) for node in log["owners"]]}
+        for database, log in sorted(logs.items())
+    }
+
+
+def _owner_state(log: Mapping[str, Any], node: str) -> dict[str, Any]:
+    """Describe an owner in a few words. Only the leader's report says how far it is behind."""
+    lag = next((each for each in log["lags"] if each["node"] == node), None)
+    is_in_sync = node in log["in_sync"]
+    if lag is None:
+        is_failing = node == log["leader"] and bool(log["disk_failure"])
+        text = "disk failing" if is_failing else "in sync" if is_in_sync else "not in sync"
+        return {"node": node, "text": text, "is_well": not is_failing}
+    if lag["is_failing"]:
+        text = "disk failing"
+    elif lag["is_copying"]:
+        text = "needs a copy"
+    elif lag["entries"] is None:
+        text = "no answer"
+    elif lag["entries"] and not is_in_sync:
+        text = f"{lag['entries']:,} behind"
+    else:
+        text = "in sync" if is_in_sync else "up to date"
+    is_well = not lag["is_failing"] and lag["entries"] is not None and lag["seconds"] < LAG_S_MAX
+    return {"node": node, "text": text, "is_well": is_well}
+
+
+def log_text(log: Mapping[str, Any]) -> str:
+    """Describe an item of `logs_of`."""
+    owners = ", ".join(f"{each['node']} ({each['text']})" for each in log["owner_states"])
+    return f"{size_text(log['row_bytes'])} and {log['commits']:,} commits on {owners}"
+
+
+def check_ordered(situation: Situation, answer: Answer) -> Finding:
+    """Report all problems of the ordered databases, with the advice for the gravest one."""
+    rows = [] if answer.body is None else answer.body["databases"]
+    problems = [*_of_data(situation, rows), *_of_owners(situation)]
+    if unread := answer.error or named(database_text(each) for each in rows if "error" in each):
+        advice = "if this persists, look for owners that are slow, or have trouble with their disks"
+        advice = as_consequence(situation) if situation.is_broken else advice
+        headline = "Ordered databases cannot be read now"
+        problems.append(_Problem(headline, unread, advice, is_warning=True))
+    if not problems:
+        return judged(Check.ORDERED, "", "", named(map(database_text, rows)), headline="")
+    first, *_ = problems = sorted(problems, key=lambda each: each.is_warning)
+    seen = named(dict.fromkeys(each.seen for each in problems))
+    return judged(
+        Check.ORDERED, seen, first.advice, headline=first.headline, is_warning=first.is_warning
+    )
+
+
+def _of_data(situation: Situation, rows: Sequence[Mapping[str, Any]]) -> Iterator[_Problem]:
+    """Yield the databases that have lost rows, or may have lost commits in the last day."""
+    if damaged := [each for each in rows if each.get("is_damaged")]:
+        labels = ", ".join(database_label(each["database"]) for each in damaged)
+        advice = (
+            "too many of its owners lost their data: empty the database with FLUSHDB, and import "
+            "a backup if you have one; --data-dir prevents this"
+        )
+        seen = named(database_text(each) for each in rows if "error" in each)
+        headline = f"Ordered database {labels} has lost data"
+        yield _Problem(headline, seen, when_settled(situation, advice))
+        return
+    for node in situation.nodes:
+        for database, at_s in node.by_label("ordered_loss_timestamp_seconds", "database").items():
+            if (age_s := node.status["wall_ms"] / 1000 - at_s) < DAY_S:
+                yield _Problem(
+                    f"Ordered database {database_label(int(database))} may have lost commits",
+                    f"{node.id} took over {age_text(age_s)} ago, when no in-sync owner had rows",
+                    "repeat the writes made just before then if you can, and restart nodes one "
+                    "at a time with hypercache drain",
+                    is_warning=True,
+                )
+
+
+def _of_owners(situation: Situation) -> Iterator[_Problem]:
+    """Yield the problems of running owners. Other checks report the nodes that are down."""
+    nodes = {each.id: each for each in situation.nodes}
+    logs = logs_of(situation.survey.statuses)
+    for node in nodes.values():
+        owned = [each for each in logs.values() if node.id in each["owners"]]
+        needed = sum(each["row_bytes"] for each in owned)
+        if node.status.get("too_small") and 0 < node.memory_size_bytes < needed:
+            yield _Problem(
+                f"Ordered databases do not fit node {node.id}",
+                f"{node.id} needs {size_text(needed)} for them, and has room for "
+                f"{size_text(int(node.memory_size_bytes))}",
+                f"raise --memory-max on {node.id}: each owner holds a database whole",
+            )
+        for log in node.status.get("logs", ()):
+            if log["disk_failure"]:
+                yield _Problem(
+                    f"Node {node.id} cannot save an ordered database",
+                    f"{node.id} cannot save database {database_label(log['database'])}: "
+                    f"{log['disk_failure']}",
+                    "fix its disk (docs/alerts/HyperCacheDiskBehind.md)",
+                )
+    for database, log in logs.items():
+        label = database_label(database)
+        if log["in_sync"] and not log["leader"] and nodes.keys().isdisjoint(log["in_sync"]):
+            yield _Problem(
+                f"Ordered database {label} has no in-sync owner",
+                f"only {' or '.join(log['in_sync'])} has its last commits",
+                "start one of these nodes with its --data-dir; removing them from the ring gives "
+                "up those commits",
+            )
+        for owner in log["owner_states"]:
+            lag_s = next((x["seconds"] for x in log["lags"] if x["node"] == owner["node"]), 0)
+            if owner["node"] in nodes and lag_s >= LAG_S_MAX:
+                yield _Problem(
+                    f"Node {owner['node']} is behind in an ordered database",
+                    f"{owner['node']} has lacked commits of database {label} for "
+                    f"{age_text(lag_s)} ({owner['text']})",
+                    f"do not stop its other owners; if this persists, check the load, memory and "
+                    f"disk of {owner['node']}, and its link to {log['leader']}",
+                    is_warning=True,
+                )

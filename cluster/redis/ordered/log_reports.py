@@ -1,0 +1,96 @@
+"""Shows the logs of ordered databases in `status`, the metrics and the story."""
+
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any, Final
+
+import attrs
+
+from cluster.core.reserved_keys import database_label
+from cluster.core.types import MS_PER_S, NodeId
+from cluster.redis.core.ordered.databases import OrderedDatabases
+from cluster.redis.core.ordered.log.reports import LogEvent, ReplicaState
+from cluster.services.decisions import record_decision
+from cluster.services.node_context import NodeContext
+from cluster.services.vocabulary import Decision
+
+_DECISIONS: Final = {
+    LogEvent.MEMBER_ADDED: Decision.COUNTS_AS_IN_SYNC,
+    LogEvent.COPYING: Decision.COPIES_DATABASE,
+    LogEvent.POSSIBLE_LOSS: Decision.MAY_HAVE_LOST_COMMITS,
+    LogEvent.LOST: Decision.HAS_LOST_DATABASE,
+}
+
+_GAUGES: Final[Mapping[str, tuple[str, Callable[[ReplicaState, NodeId], float]]]] = {
+    "leading": ("1 if this node leads the database.", lambda x, node: x.leader == node),
+    "in_sync": ("1 if commits wait for this node.", lambda x, node: node in x.members),
+    "row_bytes": ("Memory used by the rows on this node.", lambda x, _: x.memory_bytes),
+    "log_index": ("Number of commits that this node has.", lambda x, _: x.position.index),
+    "lag_entries": (
+        "On the leader: commits that the slowest owner lacks; all, if that is unknown.",
+        lambda x, _: max(
+            (x.position.index if lag.entries is None else lag.entries for lag in x.lags), default=0
+        ),
+    ),
+    "lag_seconds": (
+        "On the leader: time since the slowest owner last had all commits.",
+        lambda x, _: max((lag.seconds for lag in x.lags), default=0),
+    ),
+}
+
+
+def log_body(state: ReplicaState) -> dict[str, Any]:
+    """Return one item of `logs` in the answer to `status`."""
+    return {
+        "database": state.database,
+        "leader": state.leader,
+        "term": state.term,
+        "commits": state.position.index,
+        "owners": list(state.owners),
+        "in_sync": list(state.members),
+        "row_bytes": state.memory_bytes,
+        "disk_failure": state.disk_failure,
+        "lags": [attrs.asdict(each) for each in state.lags],
+    }
+
+
+class LogReports:
+    """Records decisions about logs, and publishes their metrics."""
+
+    def __init__(self, node: NodeContext, path: str) -> None:
+        self._node: Final = node
+        self._path: Final = path
+        self._followed: Final = set[int]()
+        gauge = partial(node.registry.gauge, label_names=["database"])
+        self._gauges: Final = [
+            (gauge(f"hypercache_dist_ordered_{name}", text), read)
+            for name, (text, read) in _GAUGES.items()
+        ]
+        self._lost_at: Final = gauge(
+            "hypercache_dist_ordered_loss_timestamp_seconds",
+            "When this node took over although no in-sync owner had the rows.",
+        )
+
+    def record(self, database: int, event: LogEvent, node: NodeId) -> None:
+        """Add a decision to the story."""
+        peers = [] if node == self._node.node_id else [node]
+        if peers or event is not LogEvent.MEMBER_ADDED:
+            label = database_label(database)
+            record_decision(self._node.trace, self._path, _DECISIONS[event], peers, subject=label)
+        if event in (LogEvent.POSSIBLE_LOSS, LogEvent.LOST):
+            self._lost_at.labels(str(database)).set(self._node.environment.wall_ms() / MS_PER_S)
+
+    def follow(self, core: OrderedDatabases) -> None:
+        """Give each new log its series."""
+        if len(core.replicas) == len(self._followed):
+            return
+        for database in sorted(core.replicas.keys() - self._followed):
+            self._followed.add(database)
+            for family, read in self._gauges:
+                family.follow(partial(self._value, core, database, read), str(database))
+
+    def _value(
+        self, core: OrderedDatabases, database: int, read: Callable[[ReplicaState, NodeId], float]
+    ) -> float:
+        state = core.state_of(database)
+        return 0 if state is None else float(read(state, self._node.node_id))
