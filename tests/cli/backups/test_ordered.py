@@ -11,22 +11,24 @@ import pytest
 import trio
 
 from actors.testing import virtual
+from chaos.simulated.watch import behaviour_of
 from cluster.cli.backups import retrying
 from cluster.cli.backups.ordered_import import PieceSender
 from cluster.core.identity.proofs import digest_of
+from cluster.core.reserved_keys import register_key
 from cluster.core.storage.record import make
 from cluster.errors import Timeout
 from cluster.journal import described_export
 from cluster.management.exports.export_file import START, START_ORDERED, frame_of, parts_of
 from cluster.redis.core.commands.answers import decoded
-from cluster.redis.core.ordered.storing import page_prefix, register_key
+from cluster.redis.core.ordered.log.entries import Image, Position
+from cluster.redis.core.ordered.migration.old_pages import page_prefix
+from cluster.redis.core.ordered.table import RowTable
 from cluster.redis.core.ordered.transactions import Ending, Transaction
 from cluster.redis.messages import RunTransaction
-from cluster.redis.topics import reading
-from cluster.services.messages.replicator import ScanKeys
+from cluster.redis.ordered.actor import OrderedActor
 from tests.cli.backups.test_backup import run
 from tests.cluster.kit.memory_cluster import memory_cluster
-from tests.cluster.kit.reserved_session import ReservedSession
 
 FORMAT_2 = Path(__file__).parent / "export-2"
 SMALL = {"value_max_bytes": 20_000, "virtual_nodes": 256}
@@ -154,12 +156,9 @@ async def test_only_a_file_with_ordered_keys_has_format_2():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("keeps", [True, False])
 @virtual(horizon_s=300)
-async def test_an_export_is_one_commit_of_a_database_that_changes(monkeypatch, keeps):
-    """Tasks move between two lists all the time. An export whose pages are freed says so."""
-    monkeypatch.setattr(reading, "KEEP_AGAIN_S", 1.0)
-    monkeypatch.setattr(reading, "KEEP_S", 2.0 if keeps else 0.0)
+async def test_an_export_is_one_commit_of_a_database_that_changes():
+    """Tasks move between two lists all the time."""
     tasks = [f"{number:0200}" for number in range(1500)]
     async with memory_cluster(1, **SMALL) as cluster:
         await call(cluster, ["rpush", "a", *tasks[:700]], ["rpush", "b", *tasks[700:]])
@@ -176,10 +175,6 @@ async def test_an_export_is_one_commit_of_a_database_that_changes(monkeypatch, k
             nursery.start_soon(move)
             ran = await run(cluster, "export", "-")
             nursery.cancel_scope.cancel()
-    if not keeps:
-        assert ran.code
-        assert "has freed them" in ran.err
-        return
     pieces = [each for part in parts_of(ran.out) for each in part.pieces]
     assert len(pieces) > 20
     assert sorted(member[0].decode() for each in pieces for member in each.members) == tasks
@@ -320,7 +315,7 @@ async def test_no_file_writes_a_page_or_a_register():
 
 @pytest.mark.slow
 @virtual()
-async def test_status_doctor_and_info_count_keys_and_name_lost_pages(tmp_path):
+async def test_status_doctor_and_info_count_keys_and_name_lost_data(tmp_path):
     async with with_queue(3, resp="0.0.0.0:6379") as cluster:
         await call(cluster, ["set", "a", 1, "ex", 1000])
         await call(cluster, ["set", "a", 1], database=17)
@@ -338,28 +333,24 @@ async def test_status_doctor_and_info_count_keys_and_name_lost_pages(tmp_path):
         assert "db17:keys=1,expires=0,avg_ttl=0" in str(info)
         assert b"WRONG" not in (await run(cluster, "doctor")).out
 
-        replicator = cluster["n1"].node.system.ref("replicator")
-        pages = (await replicator.ask(ScanKeys(prefix=page_prefix(16)), timeout_s=1)).keys
-        assert status["nodes"][0]["ordered_records"] > len(pages) > 2
-        await ReservedSession(cluster, "n1").write(pages[:1], b"", ttl_ms=1)
+        for name in cluster.names:
+            log = behaviour_of(cluster[name], "ordered", OrderedActor)._logs[16]
+            log.install(Image(0, Position(0, 0), RowTable()))
+            cluster[name].crash("ordered")
+        await trio.sleep(5)
         ran = await run(cluster, "doctor")
-        assert (ran.code, b"database 16 (0 at the ordered port): lost pages" in ran.out) == (
-            1,
-            True,
-        )
+        assert (ran.code, b"database 16 (0 at the ordered port): lost" in ran.out) == (1, True)
         findings = (await cluster.ask("n2", "overview"))["findings"]
         assert (
             findings[0]["headline"] == "Ordered database 16 (0 at the ordered port) has lost data"
         )
-        for lost in (pages[:1], pages):
-            await ReservedSession(cluster, "n1").write(lost, b"", ttl_ms=1)
-            ran = await run(cluster, "export", "-")
-            assert (ran.code, "has lost pages" in ran.err) == (1, True)
-            ran = await run(
-                cluster, "import", "-", "--prefix", "redis-db17:", "--overwrite", stdin=ran.out
-            )
-            assert (ran.code, ran.out) == (1, b"1 written\n")
-            assert "ordered database 16 could not be read completely" in ran.err
+        ran = await run(cluster, "export", "-")
+        assert (ran.code, "all owners have lost its rows" in ran.err) == (1, True)
+        ran = await run(
+            cluster, "import", "-", "--prefix", "redis-db17:", "--overwrite", stdin=ran.out
+        )
+        assert (ran.code, ran.out) == (1, b"1 written\n")
+        assert "ordered database 16 could not be read completely" in ran.err
         (backup := tmp_path / "nightly.hc").write_text("the last whole one")
         ran = await run(cluster, "export", "--force", str(backup))
         assert (ran.code, backup.read_text()) == (1, "the last whole one")
