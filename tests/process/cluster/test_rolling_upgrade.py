@@ -64,8 +64,8 @@ class QuorumLoad(Load):
         assert await self.cache.get(key) == value
 
 
-def lay_out(folder, commit):
-    """Unpack a release into `folder/earlier`, and install it for n1, n2 and n3."""
+def lay_out(folder, commit, nodes=3):
+    """Unpack a release into `folder/earlier`, and install it for n1, n2 and so on."""
     source = folder / "earlier"
     source.mkdir()
     command = ["git", "archive", commit, "actors", "cluster"]
@@ -73,8 +73,8 @@ def lay_out(folder, commit):
     if packed.returncode:
         pytest.skip(f"commit {commit} is not there: this is no full clone")
     subprocess.run(["tar", "-x", "-C", source], input=packed.stdout, check=True)
-    for node in ("n1", "n2", "n3"):
-        (folder / node).symlink_to(source)
+    for number in range(1, nodes + 1):
+        (folder / f"n{number}").symlink_to(source)
 
 
 def python_with(source):
