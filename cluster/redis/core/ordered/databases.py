@@ -285,7 +285,11 @@ class OrderedDatabases:
             if leader:
                 leader.renew(node, message.tickets)
         elif isinstance(message, LeadInstead):
-            is_willing = self._host.may_lead() and not self._host.memory.is_overrun()
+            is_willing = (
+                self._host.may_lead()
+                and node not in self._host.old_peers()
+                and not self._host.memory.is_overrun()
+            )
             has_room = self._host.limits.value_max >= message.value_max
             runs_scripts_too = self._host.has_lua >= message.has_lua
             if is_willing and has_room and runs_scripts_too and not self._host.is_degraded():
@@ -308,6 +312,7 @@ class OrderedDatabases:
         """Note that a node has become reachable or unreachable."""
         for replication in filter(None, map(self._replication, self.used)):
             replication.on_link_changed(node)
+        self.scheduler.nudge_all()
 
     def on_ring_changed(self) -> None:
         """Note that the owners of databases may have changed."""

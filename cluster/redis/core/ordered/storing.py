@@ -48,7 +48,7 @@ class DatabaseStore:
     def read(self) -> Flow[tuple[Stamp, Registration]]:
         """Read the register and its stamp, which is empty if it does not exist."""
         request_id, deadline = self._scheduler.new_request()
-        reply = _checked((yield Read(request_id, Level.LINEARIZABLE, deadline, self._keys)))
+        reply = checked((yield Read(request_id, Level.LINEARIZABLE, deadline, self._keys)))
         (record,) = reply.records
         if record is None or not rec.is_visible(record, self._scheduler.wall_ms):
             return b"", Registration()
@@ -83,7 +83,7 @@ class DatabaseStore:
         request = Atomic(
             request_id, Level.LINEARIZABLE, deadline, self._keys, kind, [body], [condition]
         )
-        return _checked((yield request))
+        return checked((yield request))
 
 
 class EventSettingStore:
@@ -96,9 +96,7 @@ class EventSettingStore:
     def read(self) -> Flow[EventSetting | None]:
         """Read the setting; None if it was never written."""
         request_id, deadline = self._scheduler.new_request()
-        reply = _checked(
-            (yield Read(request_id, Level.LINEARIZABLE, deadline, [EVENT_SETTING_KEY]))
-        )
+        reply = checked((yield Read(request_id, Level.LINEARIZABLE, deadline, [EVENT_SETTING_KEY])))
         (record,) = reply.records
         if record is None or not rec.is_visible(record, self._scheduler.wall_ms):
             return None
@@ -109,7 +107,7 @@ class EventSettingStore:
         body = body_of_calls([[b"set", b"%d" % bits_of(setting)]], self._value_max)
         request_id, deadline = self._scheduler.new_request()
         level, keys = Level.LINEARIZABLE, [EVENT_SETTING_KEY]
-        _checked(
+        checked(
             (yield Atomic(request_id, level, deadline, keys, AtomicKind.COMMAND, [body], [b""]))
         )
 
@@ -120,7 +118,7 @@ def recent_registrations(
     """Read the registers of all used databases, as a rule with one request."""
     request_id, deadline = scheduler.new_request()
     keys = [*map(register_key, DATABASES)]
-    reply = _checked_read((yield Read(request_id, Level.QUORUM, deadline, keys)))
+    reply = checked_read((yield Read(request_id, Level.QUORUM, deadline, keys)))
     left_out = [DATABASES[each.index] for each in reply.failures]
     found = dict[int, Registration]()
     for database, record in zip(DATABASES, reply.records, strict=True):
@@ -131,10 +129,10 @@ def recent_registrations(
     return found
 
 
-def _checked_read(reply: Any) -> Any:
-    """As `_checked`, but a reply may leave out the records that it has no room for."""
+def checked_read(reply: Any) -> Any:
+    """As `checked`, but a reply may leave out the records that it has no room for."""
     if isinstance(reply, Refused) or not all(map(_is_left_out, reply.failures)):
-        _checked(reply)
+        checked(reply)
     return reply
 
 
@@ -143,7 +141,7 @@ def _is_left_out(failure: Any) -> bool:
     return failure.code is FailureCode.OVERLOADED and failure.index > 0
 
 
-def _checked(reply: Any) -> Any:
+def checked(reply: Any) -> Any:
     """Return a reply of the store, or raise its first failure as `StoreFailedError`."""
     failure = reply if isinstance(reply, Refused) else next(iter(reply.failures), None)
     if failure is not None:

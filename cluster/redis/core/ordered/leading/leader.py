@@ -21,6 +21,8 @@ from cluster.redis.core.ordered.leading.term import Term, is_large
 from cluster.redis.core.ordered.leading.waiters import STREAM
 from cluster.redis.core.ordered.log.replication import Replication
 from cluster.redis.core.ordered.log.takeover import Candidate, take_over
+from cluster.redis.core.ordered.migration.conversion import Conversion
+from cluster.redis.core.ordered.migration.page_store import PageStore
 from cluster.redis.core.ordered.runtime.flows import Flow
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
@@ -28,6 +30,7 @@ from cluster.redis.core.ordered.script_digests import KeptScripts
 from cluster.redis.core.ordered.storing import (
     StoreFailedError,
 )
+from cluster.redis.core.ordered.table import RowTable
 from cluster.redis.core.ordered.transactions import (
     AnswersHeld,
     BatchUnderWay,
@@ -91,7 +94,10 @@ class DatabaseLeader:
         self._scripts: Final = KeptScripts(host)
         self._group: Final = GroupCommit(scheduler)
         self._term: Term | None = None
-        self.has_ended = False
+        self._conversion: Conversion | None = None
+        """Until the term begins, if an earlier release has stored the database."""
+        self._removal: Flow[None] | None = None
+        self.has_ended = self._has_removed_pages = False
         self.failure = ""
         self._began = inf
         self._commits_from = -inf
@@ -112,7 +118,8 @@ class DatabaseLeader:
 
     def take(self, node: NodeId, batch: TransactionBatch) -> None:
         """Take a batch for the next commit. If it is known already, tell its node so."""
-        if batch.term and (self._term is None or batch.term != self._term.number):
+        term = self._term.number if self._term else self._conversion and self._conversion.term
+        if batch.term and batch.term != term:
             return  # its node sends it again, unbound
         known = self._waiting.get(node) or self._under_way.get(node)
         if known is None or known.number < batch.number:
@@ -144,7 +151,8 @@ class DatabaseLeader:
 
     def _is_long(self) -> bool:
         """Whether the present commit began `LONG_S` ago, and no request has failed since."""
-        return self._shared.failed_at < self._began <= self._host.clock() - LONG_S
+        is_converting = self._conversion is not None
+        return is_converting or self._shared.failed_at < self._began <= self._host.clock() - LONG_S
 
     def on_answers_held(self, node: NodeId, held: AnswersHeld) -> None:
         """Note that a node holds the answers that were sent ahead."""
@@ -189,6 +197,8 @@ class DatabaseLeader:
             self._host.record_leading(self._database, False)
         if self.replication is not None:
             self.replication.end()
+        if self._removal is not None:
+            self._scheduler.cancel(self._removal)
         self.has_ended, self.failure, self.replication = True, why, None
         self._shared.tracer.end(self._flow)
         self._shared.free_memory(self._database)
@@ -202,7 +212,11 @@ class DatabaseLeader:
     def _begin_term(self) -> Flow[Term]:
         """Take over, commit an empty entry and thereby all earlier ones, and apply them."""
         host, replica = self._host, self._replica
-        replication = yield from take_over(self._scheduler, host, replica, self._candidate)
+        candidate, rows, began = self._candidate, RowTable(), host.clock()
+        if candidate.registration.old_head and not candidate.registration.members:
+            self._conversion = Conversion(self._scheduler, host, replica, candidate)
+            candidate, rows = yield from self._conversion.run(self._waiting)
+        replication = yield from take_over(self._scheduler, host, replica, candidate, rows)
         self.replication = replication
         host.counts.takeovers += 1
         for node in host.reachable:
@@ -212,9 +226,21 @@ class DatabaseLeader:
         while replica.log.apply_some():
             yield from self._scheduler.pause()
         replication.raise_if_replaced()
+        if self._conversion is not None:
+            self._conversion = None
+            took = f"{rows.memory_bytes >> 20:,} MiB in {host.clock() - began:.1f} s"
+            host.outbox.log(
+                "info", f"ordered database {self._database} was converted to a log: {took}"
+            )
+        if replication.registration.old_head:
+            self._removal = self._scheduler.start(self._remove_pages())
         host.outbox.log("info", f"this node leads ordered database {self._database}")
         host.record_leading(self._database, True)
         return Term(self._scheduler, host, self._shared, replica, replication)
+
+    def _remove_pages(self) -> Flow[None]:
+        yield from PageStore(self._scheduler, self._host, self._database).remove_all()
+        self._has_removed_pages = True
 
     def _commit_all(self, term: Term) -> Flow[None]:
         """Commit whenever batches wait or work is due. Now and then, look for a better leader."""
@@ -222,6 +248,9 @@ class DatabaseLeader:
         while True:
             if self._successor or replication.is_review_due:
                 yield from self._review(term)
+            elif self._has_removed_pages:
+                self._has_removed_pages = False
+                yield from replication.clear_old_head()
             elif self._commits_from > self._scheduler.now:
                 yield self._commits_from
             elif self._waiting or (due_at := term.due_at) <= self._scheduler.now:

@@ -120,6 +120,7 @@ class LogSurveyed:
     Attributes:
         is_confirmed: whether it has been up to date with a leader since it started.
         abilities: compare higher for a node that is better suited to lead.
+        room_bytes: the size of the largest copy of this database that it could hold.
     """
 
     term: int
@@ -129,6 +130,7 @@ class LogSurveyed:
     applied: Position = attrs.field(converter=_position)
     is_confirmed: bool
     abilities: tuple[int, ...]
+    room_bytes: int
 
 
 @attrs.define

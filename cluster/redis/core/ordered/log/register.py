@@ -21,6 +21,9 @@ VALUE_BYTES_MIN: Final = 1024
 LOG_RELEASE: Final = (0, 11, 0)
 """The first release that knows format 2."""
 
+HAS_PAGES: Final = bytes(NODE_ID_CHARS_MAX)
+"""An old head without content."""
+
 _PAGES, _LOG = b"\1", b"\2"
 
 
@@ -35,7 +38,8 @@ class Registration:
         members: the in-sync owners. Each had all committed entries unless it has lost its copy.
             There are none until the first commit.
         position: an entry that all of them had when they were named.
-        old_head: the register's last value in format 1, until its pages have been removed.
+        old_head: the register's last value in format 1. Once there are members, it is `HAS_PAGES`
+            until the pages have been removed.
     """
 
     leader: NodeId = ""
@@ -46,9 +50,13 @@ class Registration:
     old_head: bytes = b""
 
     def written(self) -> bytes:
-        """Return the value in format 2."""
-        fields = self.term, self.origin, self.members, self.position, self.old_head
-        return self.leader.encode().ljust(NODE_ID_CHARS_MAX, b"\0") + _LOG + msgpack.packb(fields)
+        """Return the value. It has format 1 until the first term."""
+        leader = self.leader.encode().ljust(NODE_ID_CHARS_MAX, b"\0")
+        old = self.old_head[NODE_ID_CHARS_MAX:]  # with its leader, it might not fit into a value
+        if not self.term:
+            return leader + old
+        fields = self.term, self.origin, self.members, self.position, old if self.old_head else None
+        return leader + _LOG + msgpack.packb(fields)
 
 
 def registration_of(value: bytes) -> Registration:
@@ -60,9 +68,8 @@ def registration_of(value: bytes) -> Registration:
     if version != _LOG:
         raise UnpackError("a later release has written this database")
     try:
-        term, origin, members, position, old_head, *_ = msgpack.unpackb(
-            value[NODE_ID_CHARS_MAX + 1 :]
-        )
+        term, origin, members, position, old, *_ = msgpack.unpackb(value[NODE_ID_CHARS_MAX + 1 :])
+        old_head = b"" if old is None else HAS_PAGES + old
         return Registration(leader, term, origin, tuple(members), Position(*position), old_head)
     except (ValueError, TypeError) as error:
         raise UnpackError(f"the register of this database is invalid: {error}") from None

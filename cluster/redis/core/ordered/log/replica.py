@@ -57,6 +57,7 @@ class Replica:
         members: the in-sync owners, as that leader has last named them.
         is_confirmed: whether it has been up to date with a leader in this life.
         on_change: called when `saved` or `promised` has changed.
+        measured_bytes: by root page, the size of the rows of an earlier release that did not fit.
     """
 
     def __init__(
@@ -74,6 +75,7 @@ class Replica:
         self._up_to_date_in: int | None = None
         """The ring epoch of the leader with which it was last up to date."""
         self.on_change: Callable[[], None] = lambda: None
+        self.measured_bytes: dict[bytes, int] = {}
         self._number = 0
         """Of that leader's latest request."""
         self._joiner = EntryJoiner()
@@ -119,8 +121,16 @@ class Replica:
         is_well = not (host.is_degraded() or host.memory.is_overrun() or self.disk_failure)
         abilities = host.may_lead(), is_well, host.has_lua, host.limits.value_max
         term = max(self.promised, log.last.term)
+        room_bytes = host.memory.room_bytes() + self.memory_bytes
         return LogSurveyed(
-            term, log.origin, number, log.last, log.applied, self.is_confirmed, abilities
+            term,
+            log.origin,
+            number,
+            log.last,
+            log.applied,
+            self.is_confirmed,
+            abilities,
+            room_bytes,
         )
 
     # ------------------------------------------------------------------ for any leader

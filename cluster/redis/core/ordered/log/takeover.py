@@ -17,7 +17,7 @@ from cluster.core.types import NodeId, Stamp
 from cluster.redis.core.ordered.log.entries import START, Image
 from cluster.redis.core.ordered.log.messages import LogSurvey, LogSurveyed
 from cluster.redis.core.ordered.log.owners import has_majority
-from cluster.redis.core.ordered.log.register import Registration
+from cluster.redis.core.ordered.log.register import HAS_PAGES, Registration
 from cluster.redis.core.ordered.log.replica import Replica
 from cluster.redis.core.ordered.log.replication import Replication
 from cluster.redis.core.ordered.log.reports import LogEvent
@@ -41,6 +41,7 @@ class Candidate:
     Attributes:
         state: its answer to the survey.
         known_term: the highest term of the register and of all answers.
+        rooms: by owner, the size of the largest copy that it could hold, as far as that is known.
     """
 
     node: NodeId
@@ -49,6 +50,7 @@ class Candidate:
     known_term: int
     stamp: Stamp
     registration: Registration
+    rooms: Mapping[NodeId, int]
 
 
 class CandidateSearch:
@@ -108,7 +110,9 @@ class CandidateSearch:
 
         best = max(intact or self._latest(registration, answers), key=rank)
         term = max([registration.term, *(each.term for each in answers.values())])
-        return Candidate(best, answers[best], best in intact, term, stamp, registration)
+        rooms = {x: size for x in owners.everyone if (size := host.memory.size_of(x))}
+        rooms |= {node: each.room_bytes for node, each in answers.items()}
+        return Candidate(best, answers[best], best in intact, term, stamp, registration, rooms)
 
     def _latest(
         self, registration: Registration, answers: Mapping[NodeId, LogSurveyed]
@@ -141,9 +145,16 @@ def _intact(registration: Registration, answers: Mapping[NodeId, LogSurveyed]) -
 
 
 def take_over(
-    scheduler: FlowScheduler, host: OrderedHost, replica: Replica, candidate: Candidate
+    scheduler: FlowScheduler,
+    host: OrderedHost,
+    replica: Replica,
+    candidate: Candidate,
+    first_rows: RowTable,
 ) -> Flow[Replication]:
-    """Begin a term of this node, which has yet to commit. Raises `StoreFailedError`."""
+    """Begin a term of this node, which has yet to commit. Raises `StoreFailedError`.
+
+    If the database has no log yet, it begins with `first_rows`.
+    """
     log, before, life = replica.log, candidate.registration, replica.life
     while log.lent:  # the changes of its last term are being undone
         yield from scheduler.pause()
@@ -157,7 +168,8 @@ def take_over(
         raise StoreFailedError(REPLACED)
     replica.promise(host.node, term)
     if not before.members:
-        replica.install(Image(registration.origin, START, RowTable()))
+        replica.install(Image(registration.origin, START, first_rows))
+        registration = attrs.evolve(registration, old_head=before.old_head and HAS_PAGES)
     elif not candidate.is_intact:
         _continue_after_loss(host, replica, registration)
     return Replication(scheduler, host, replica, stamp, registration)
