@@ -590,7 +590,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         if view is None or view.epoch < wait.epoch:
             reply.fail(Unavailable(f"the ordered databases do not know epoch {wait.epoch} yet"))
         else:
-            self._read(reply, self._core.wait_until_caught_up(lambda: reply.open))
+            self._read(reply, self._core.wait_until_caught_up(wait.database, lambda: reply.open))
 
     def _on_continue_export(self, ctx: _Context, read: ContinueExport) -> None:
         try:

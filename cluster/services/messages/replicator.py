@@ -468,9 +468,10 @@ class CheckMemory:
 
 @attrs.frozen
 class AwaitRows(Request[None]):
-    """Asks `ordered` to answer once this node has the rows that it owns, as of this ring."""
+    """Asks `ordered` to answer once this node has a database's rows, as of this ring."""
 
     epoch: int
+    database: int
 
 
 @attrs.frozen

@@ -122,9 +122,10 @@ class FollowerGone:
 
 @attrs.frozen
 class RowsArrived:
-    """This node has the rows of the ordered databases that it owns in the ring of this epoch."""
+    """This node has the rows of an ordered database, as of the ring of this epoch."""
 
     epoch: int
+    database: int
 
 
 InternalMessage: TypeAlias = (

@@ -351,7 +351,7 @@ class ReplicaRecovery:
         # The announcer's count includes replicas that have been pulled but are not yet on disk.
         unsynced = self.recovery.announcer.unsynced.bit_count()
         waits_for_disk = self.recovery.announcer.unsaved > 0 and not self.voting.unsynced
-        recovering, awaits_rows = self.voting.recovering_count, self.recovery.rows.are_awaited
+        recovering, awaits_rows = self.voting.recovering_count, bool(self.recovery.rows.awaited)
         self._forward_progress(
             TargetProgress(
                 view.epoch, node, boot, unsynced, waits_for_disk, recovering, awaits_rows
@@ -486,7 +486,7 @@ class ReplicaRecovery:
                 node for node, needs in self.recovery.peer_news.needs_void.items() if needs
             ),
             disk_trouble="" if disk is None else disk.trouble(),
-            lacks_rows=self.recovery.rows.are_recovering,
+            lacks_rows=bool(self.recovery.rows.recovering),
             awaiting_rows=frozenset(
                 node for node, waits in self.recovery.peer_news.awaits_rows.items() if waits
             ),

@@ -13,34 +13,34 @@ from cluster.services.messages.replicator import AwaitRows
 from cluster.services.node_context import NodeContext
 from cluster.services.replicator.internal_messages import RowsArrived
 
-RETRY_S: Final = 0.1
+RETRY_S: Final = 0.25
 
 
 class RowWaiter:
-    """Keeps at most one request open."""
+    """Keeps at most one request open per database."""
 
     def __init__(self, node: NodeContext, rows: AwaitedRows) -> None:
         self._node: Final = node
         self._rows: Final = rows
-        self._is_waiting = False
+        self._asked: Final = set[int]()
 
     def check(self, ctx: Context[RowsArrived]) -> None:
         """Start waiting if rows are missing."""
-        if not self._is_waiting and self._rows.are_awaited:
-            self._is_waiting = True
-            ctx.start_task(self._wait, ctx, self._rows.epoch, name="rows")
+        for database in sorted(self._rows.awaited - self._asked):
+            self._asked.add(database)
+            ctx.start_task(self._wait, ctx, self._rows.epoch, database, name="rows")
 
     def on_arrived(self, message: RowsArrived) -> None:
-        """End the wait."""
-        self._is_waiting = False
-        self._rows.on_caught_up(message.epoch)
+        """End a wait."""
+        self._asked.remove(message.database)
+        self._rows.on_caught_up(message.epoch, message.database)
 
-    async def _wait(self, ctx: Context[RowsArrived], epoch: int) -> None:
+    async def _wait(self, ctx: Context[RowsArrived], epoch: int, database: int) -> None:
         while True:
             try:
-                await ask(self._node.refs.ordered, AwaitRows(epoch), inf)
-            except ClusterError:  # it has restarted, lacks the ring, or cannot read the registers
+                await ask(self._node.refs.ordered, AwaitRows(epoch, database), inf)
+            except ClusterError:  # it has restarted, lacks the ring, or cannot read the register
                 await trio.sleep(RETRY_S)
             else:
-                ctx.ref.tell_control(RowsArrived(epoch))
+                ctx.ref.tell_control(RowsArrived(epoch, database))
                 return

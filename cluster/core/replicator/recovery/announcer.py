@@ -97,7 +97,7 @@ class Announcer:
                 disk=None if self._disk is None else self._disk.news(),
                 memory_bytes=self._sizes.own_bytes,
                 needs_void=self._needs_void,
-                awaits_rows=self._rows.are_awaited,
+                awaits_rows=bool(self._rows.awaited),
             )
             self._informed = self._announcements.informed()
         self._is_peer_behind = bool(self._announcements.behind)

@@ -19,66 +19,64 @@ from cluster.core.storage.record import has_value
 from cluster.core.storage.table import RecordTable
 from cluster.core.types import NodeId
 
-_REGISTERS: Final = tuple(map(register_key, DATABASES))
-
 
 class AwaitedRows:
-    """The rows that one node waits for."""
+    """The rows that one node waits for.
+
+    Attributes:
+        epoch: of the current ring.
+        recovering: the databases whose registers it has recovered, but not yet their rows.
+    """
 
     def __init__(self, node: NodeId, voting: VotingReplicas, table: RecordTable) -> None:
         self._node: Final = node
         self._voting: Final = voting
         self._table: Final = table
-        self._is_recovered = False
-        self._moving: dict[bytes, int] = {}
-        """The partitions of the registers whose rows the ring change still waits for."""
+        self._was_recovering = True
         self.epoch = 0
-        """The epoch of the current ring."""
+        self.recovering = set[int]()
+        self._moving: dict[int, int] = {}
+        """The databases that the ring change waits for if they are used, with their partitions."""
 
     def enter_ring(self, view: RingView) -> None:
-        """Find the registers that get other owners, among which this node is.
+        """Find the databases that get other owners, among which this node is.
 
-        A void member remains an owner of rows, so excluding or reinstating it moves none.
+        A void member remains an owner of rows, so excluding or reinstating it moves none. A
+        database that loses a majority of its owners can have no leader until the change ends.
         """
         if view.epoch == self.epoch:
             return
-        self.epoch = view.epoch
+        self.epoch, self._moving = view.epoch, {}
         names = {each.owner_id: each.id for each in (*view.members, *view.target)}
-        self._moving = {}
-        for key in _REGISTERS:
-            partition = view.partition_of(key)
+        for database in DATABASES:
+            partition = view.partition_of(register_key(database))
             current, target = view.owner_sets[view.groups[partition]]
-            if self._node in target and {names[x] for x in current} != {names[x] for x in target}:
-                self._moving[key] = partition
+            moves = {names[x] for x in current} != {names[x] for x in target}
+            remaining = {*view.holders[partition]}.difference(view.removed)
+            if moves and self._node in target and len(remaining) >= view.quorum_size:
+                self._moving[database] = partition
 
     def follow_replicas(self) -> None:
         """Call this after each change of the voting replicas."""
-        if self._voting.recovering_bits:
-            self._is_recovered = False
-        elif not self._stored(_REGISTERS):
-            self._is_recovered = True
+        if self._was_recovering and not self._voting.recovering_bits:
+            self.recovering = self._used(DATABASES)
+        self._was_recovering = bool(self._voting.recovering_bits)
 
-    def on_caught_up(self, epoch: int) -> None:
-        """Note that this node has all the rows that it owns in the ring of this epoch."""
-        self._is_recovered = not self._voting.recovering_bits
+    def on_caught_up(self, epoch: int, database: int) -> None:
+        """Note that this node has the rows of a database, as of the ring of this epoch."""
+        self.recovering.discard(database)
         if epoch == self.epoch:
-            self._moving = {}
+            self._moving.pop(database, None)
 
     @property
-    def are_recovering(self) -> bool:
-        """Whether this node may lack rows that it owns in the current ring."""
-        return not self._is_recovered and bool(self._stored(_REGISTERS))
+    def awaited(self) -> set[int]:
+        """The databases whose rows hold up this node's readiness or the ring change."""
+        return self.recovering | self._used(self._moving)
 
     @property
     def unsynced(self) -> int:
         """A bitmap of the partitions whose rows hold up the ring change."""
-        return sum({1 << self._moving[key] for key in self._stored(self._moving)})
+        return sum({1 << self._moving[each] for each in self._used(self._moving)})
 
-    @property
-    def are_awaited(self) -> bool:
-        """Whether this node waits for rows, and no longer for the recovery of any replica."""
-        return not self._voting.recovering_bits and (self.are_recovering or bool(self.unsynced))
-
-    def _stored(self, registers: Iterable[bytes]) -> list[bytes]:
-        table = self._table
-        return [key for key in registers if has_value(table.get(key))] if table.reserved else []
+    def _used(self, databases: Iterable[int]) -> set[int]:
+        return {each for each in databases if has_value(self._table.get(register_key(each)))}

@@ -36,6 +36,7 @@ from cluster.redis.core.ordered.sending.pending import PendingTransaction
 from cluster.redis.core.ordered.sending.relays import DIRECT
 from cluster.redis.core.ordered.sending.sender import DatabaseSender
 from cluster.redis.core.ordered.storing import (
+    DatabaseStore,
     EventSettingStore,
     StoreFailedError,
     recent_registrations,
@@ -128,25 +129,17 @@ class OrderedDatabases:
             lags=leading.lags() if leading else (),
         )
 
-    def wait_until_caught_up(self, is_wanted: Callable[[], bool]) -> Flow[None]:
-        """Wait until `Replica.is_caught_up` holds for each log of which this node is an owner."""
+    def wait_until_caught_up(self, database: int, is_wanted: Callable[[], bool]) -> Flow[None]:
+        """Wait for `Replica.is_caught_up` if this node is an owner; raises `StoreFailedError`."""
         host = self._host
-
-        def behind() -> list[int]:
-            owned = (x for x in logs if host.node in host.owners(x).everyone)
-            replicas = map(self._shared.replica, owned)
-            return [
-                each.database
-                for each in replicas
-                if not each.is_caught_up or each.promised < found[each.database].term
-            ]
-
-        found = yield from self._registrations_once_readable()
-        logs = [database for database, each in found.items() if each.members]
-        for looks in count():
-            if not (behind() and is_wanted()):
+        _, registration = yield from DatabaseStore(self.common, host, database).read()
+        for looks in count() if registration.members else ():
+            if host.node not in host.owners(database).everyone or not is_wanted():
                 return
-            for database in () if looks % LOOKS else behind():
+            replica = self._shared.replica(database)
+            if replica.is_caught_up and replica.promised >= registration.term:
+                return
+            if not looks % LOOKS:
                 self.sender(database).checks.schedule()
             yield from self.common.sleep(CAUGHT_UP_S)
 

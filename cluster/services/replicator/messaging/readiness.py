@@ -26,7 +26,7 @@ class Readiness:
 
     def check(self) -> None:
         """Call `on_serving` if every key has a quorum and no local replica or row is missing."""
-        if self._has_reported or self._voting.recovering_bits or self._rows.are_recovering:
+        if self._has_reported or self._voting.recovering_bits or self._rows.recovering:
             return
         view = self._coordinator.view
         if view is not None and self._coordinator.settings.node_id in view.void:

@@ -22,6 +22,6 @@ def test_a_node_reports_once_that_it_has_quorums_and_replicas():
         coordinator.view = SimpleNamespace(void=void)
         coordinator.serving = has_quorums
         voting.recovering_bits = recovering_bits
-        rows.are_recovering = lacks_rows
+        rows.recovering = {16} if lacks_rows else set()
         readiness.check()
         assert len(reports) == reports_so_far

@@ -1,0 +1,153 @@
+"""Ring changes, readiness and `drain` wait for the rows of ordered databases."""
+
+from contextlib import contextmanager
+from unittest.mock import patch
+
+import pytest
+import trio
+
+from actors.testing import virtual
+from cluster.cli.commands.survey import waiting_line
+from cluster.core.reserved_keys import DATABASES
+from cluster.errors import InvalidValue, Unavailable
+from cluster.redis.core.ordered.log.replica import Replica
+from tests.cluster.kit.ring_changes import add_guest
+from tests.redis.port.ordered.kit import ask, ordered
+
+RESP = {"resp": "0.0.0.0:6379"}
+USED = DATABASES[:6]
+
+
+@contextmanager
+def copies_are_lost():
+    with patch.object(Replica, "on_copy", lambda *_: None):
+        yield
+
+
+async def fill(connect, databases=USED, value="v"):
+    for database in databases:
+        assert await ask(await connect("n1", database), "SET", "key", value) == "OK"
+
+
+async def assert_kept(connect, node, databases=USED):
+    for database in databases:
+        assert await ask(await connect(node, database), "GET", "key") == "v"
+
+
+async def finished(cluster, at="n1"):
+    with trio.fail_after(20):
+        while (ring := await cluster.ask(at, "ring"))["change"] or ring["epoch"] < 3:  # noqa: ASYNC110 - virtual time
+            await trio.sleep(0.05)
+    return [each["id"] for each in ring["nodes"]]
+
+
+async def restart(cluster, name, **options):
+    await cluster.stop(name)
+    await cluster.start(name, seeds=tuple(cluster.names), **RESP, **options)
+
+
+@virtual()
+async def test_a_change_waits_until_the_new_owner_has_the_rows():
+    async with ordered() as (cluster, connect):
+        await fill(connect)
+        await add_guest(cluster, "n4", **RESP)
+        with copies_are_lost():
+            await cluster.ask("n1", "change", replace="n3=n4")
+            await trio.sleep(5)
+            change = (await cluster.ask("n1", "ring"))["change"]
+            assert (change["waits_for_rows"], change["waits_for_disks"]) == (["n4"], [])
+            assert "ordered databases are copied to n4" in waiting_line(change)
+            assert (await cluster.ask("n4", "status"))["ready"], "it owns nothing yet"
+        assert await finished(cluster) == ["n1", "n2", "n4"]
+        cluster.kill("n3")
+        cluster.kill("n1")
+        await assert_kept(connect, "n4")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("options", [{}, {"data_dir": "disk"}], ids=["memory", "disks"])
+@virtual()
+async def test_rows_follow_joins_and_removals(options):
+    async with ordered(**options) as (cluster, connect):
+        await fill(connect)
+        for name in ("n4", "n5"):
+            await add_guest(cluster, name, **RESP, **options)
+        await cluster.ask("n1", "change", join="n4,n5")
+        assert len(await finished(cluster)) == 5
+        for name in ("n1", "n2"):
+            cluster.kill(name)
+            await cluster.wait_reachable("n5", *cluster.names)
+            await cluster.ask("n5", "change", remove=name)
+            assert name not in await finished(cluster, "n5")
+        await assert_kept(connect, "n5")
+
+
+@pytest.mark.slow
+@virtual()
+async def test_a_removal_that_accepts_the_loss_of_all_in_sync_owners_ends():
+    async with ordered(5) as (cluster, connect):
+        await fill(connect, [16])
+        await trio.sleep(1)
+        statuses = [await cluster.ask(name, "status") for name in cluster.names]
+        log = next(each for status in statuses for each in status["logs"])
+        for name in log["in_sync"]:
+            cluster.kill(name)
+        survivor = cluster.names[0]
+        await cluster.wait_reachable(survivor, *cluster.names)
+        await cluster.ask(survivor, "change", remove=log["in_sync"], accept_data_loss=True)
+        assert await finished(cluster, survivor) == cluster.names
+        await assert_kept(connect, survivor, [16])
+
+
+@virtual()
+async def test_a_node_without_its_rows_is_not_ready_and_no_other_may_stop():
+    async with ordered() as (cluster, connect):
+        await fill(connect, [16])
+        with copies_are_lost():
+            await restart(cluster, "n3")
+            await trio.sleep(5)
+            status = await cluster.ask("n3", "status")
+            assert (status["warming"], status["ready"]) == (0, False)
+            assert status["reason"] == "recovering the rows of ordered databases"
+            assert not cluster["n3"].node.serving.is_set()
+            with pytest.raises(Unavailable, match="being recovered at n3"):
+                await cluster.ask("n1", "drain")
+        await cluster.serving("n3")
+        await trio.sleep(0.1)
+        assert (await cluster.ask("n1", "status"))["safe_to_restart"]
+
+
+@pytest.mark.parametrize("how", ["stop", "kill"])
+@virtual()
+async def test_a_rolling_restart_without_disks_loses_nothing(how):
+    async with ordered() as (cluster, connect):
+        await fill(connect)
+        for name in cluster.names * 2:
+            with trio.fail_after(10):
+                while not (await cluster.ask(name, "status"))["safe_to_restart"]:  # noqa: ASYNC110 - virtual time
+                    await trio.sleep(0.001)
+            await cluster.stop(name) if how == "stop" else cluster.kill(name)
+            await cluster.start(name, seeds=tuple(cluster.names), **RESP)
+            await cluster.serving(name)
+        await assert_kept(connect, "n1")
+        assert not cluster.logged("may be lost")
+
+
+@virtual()
+async def test_a_node_becomes_ready_although_its_ordered_actor_crashes():
+    async with ordered() as (cluster, connect):
+        await fill(connect, [16])
+        with copies_are_lost():
+            await restart(cluster, "n3")
+            await trio.sleep(2)
+            cluster["n3"].crash("ordered")
+        await cluster.serving("n3")
+
+
+@virtual()
+async def test_a_plan_is_refused_if_a_database_would_not_fit_its_new_owner():
+    async with ordered() as (cluster, connect):
+        await fill(connect, [16], "v" * 600_000)
+        await add_guest(cluster, "n4", memory_max_bytes=500_000)
+        with pytest.raises(InvalidValue, match=r"n4 would need about 6\d{5} bytes .* holds whole"):
+            await cluster.ask("n1", "plan", replace="n3=n4")
