@@ -110,8 +110,10 @@ def test_every_release_has_a_sample():
 
 async def disk_of(directory):
     disk = MemoryFiles()
-    for segment in sorted(directory.glob("journal-??????????")):
-        await disk.create(int(segment.name.removeprefix("journal-")), segment.read_bytes())
+    for segment in sorted(directory.glob("*-" + "[0-9]" * 10)):
+        series, _, number = segment.name.rpartition("-")
+        files = disk if series == "journal" else disk.series(series)
+        await files.create(int(number), segment.read_bytes())
     return disk
 
 

@@ -5,7 +5,7 @@ import json
 import trio
 
 from chaos.simulated.watch import void_members
-from tests.cli.backups.test_commits import copy_disk
+from tests.cli.backups.test_restore import copy_disk
 from tests.runbooks.deployment import MEMBERS, SPARE
 
 

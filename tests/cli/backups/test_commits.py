@@ -9,51 +9,51 @@ import trio
 
 from actors.testing import virtual
 from cluster.cli.backups.commits import CommitIndex
-from cluster.core.journal import upkeep
+from cluster.core.reserved_keys import register_key
 from cluster.core.storage.record import BYTES, make
-from cluster.redis.core.ordered.head import Head, head_of
-from cluster.redis.core.ordered.storing import page_keys, page_prefix, register_key
-from cluster.redis.core.ordered.tree import EMPTY, PageCache, TreeRewrite
-from cluster.services.journal.files import HISTORY
+from cluster.redis.core.ordered.migration.old_pages import old_head_of, page_keys, page_prefix
+from cluster.redis.core.ordered.packing import packed
+from cluster.redis.ordered.files import writer
 from tests.cli.backups.test_backup import run
 from tests.cli.backups.test_ordered import EVERY_KIND, LOOKS, call
-from tests.cli.backups.test_restore import stamp_at
+from tests.cli.backups.test_restore import copy_disk, stamp_at
 from tests.cli.kit.fake_shell import World
 from tests.cluster.kit.memory_cluster import memory_cluster
+from tests.redis.core.ordered.migration.old_writer import old_register
 
 PAGES, HEAD = page_prefix(16), register_key(16)
 MINUTES, PART_BYTES = 12, 100
 
 
 class Model:
-    """A real tree with one commit per minute. Each write reaches two or three of three owners."""
+    """A tree of release 0.10.0 with one commit per minute. A write reaches two or three owners."""
 
     def __init__(self, rng, nodes):
         self.rng, self.nodes = rng, nodes
         self.writes, self.replaced_at, self.commits = [], {}, {}
-        cache, root, names = PageCache(), EMPTY, itertools.count()
-        head_owners = rng.sample(range(nodes), 3)
+        names, head_owners = itertools.count(), rng.sample(range(nodes), 3)
+        stored, pages = {}, {}
 
-        def new_id(size):
-            return next(names).to_bytes(12) + (-(-size // PART_BYTES)).to_bytes(4)
-
-        stored = {}
-        for minute in range(MINUTES):
-            keys = rng.sample(range(40), 4 if minute else 40)
-            changes = {b"%d" % key: rng.randbytes(rng.choice((0, 9, 30))) or None for key in keys}
-            tree = TreeRewrite(cache, root, changes, lambda _: 150, new_id)
-            root = tree.root
-            for page, data in tree.written.items():
-                for part, key in enumerate(page_keys(PAGES, page)):
-                    stored[key] = data[part * PART_BYTES :][:PART_BYTES]
-                    self.write(minute, key, stored[key], rng.sample(range(nodes), 3))
-            stored[HEAD] = Head("n1", root).written()
-            self.write(minute, HEAD, stored[HEAD], head_owners)
-            for key in (key for page in tree.replaced for key in page_keys(PAGES, page)):
+        def replace_page(minute, place, data):
+            for key in page_keys(PAGES, pages[place]) if place in pages else ():
                 del stored[key]
                 self.replaced_at[key] = minute
                 self.write(minute, key, b"", range(nodes))
-            self.commits[root] = minute, dict(stored)
+            pages[place] = next(names).to_bytes(12) + (-(-len(data) // PART_BYTES)).to_bytes(4)
+            for part, key in enumerate(page_keys(PAGES, pages[place])):
+                stored[key] = data[part * PART_BYTES :][:PART_BYTES]
+                self.write(minute, key, stored[key], rng.sample(range(nodes), 3))
+
+        keys = [b"%d" % number for number in range(8)]
+        for minute in range(MINUTES):
+            for key in rng.sample(keys, 3 if minute else len(keys)):
+                replace_page(
+                    minute, key, b"\0" + packed([key, rng.randbytes(rng.choice((9, 150)))])
+                )
+            replace_page(minute, "root", b"\1" + packed([*keys, *map(pages.get, keys)]))
+            stored[HEAD] = old_register(pages["root"], {})
+            self.write(minute, HEAD, stored[HEAD], head_owners)
+            self.commits[pages["root"]] = minute, dict(stored)
 
     def write(self, minute, key, value, owners):
         record = make(stamp_at(minute), bytes([BYTES]) + value)
@@ -71,7 +71,7 @@ class Model:
             commit = index.newest_complete(16, 60_000 * min(taken) + 1)
         if commit is None:
             return False
-        minute, values = self.commits[head_of(commit.values[HEAD]).root]
+        minute, values = self.commits[old_head_of(commit.values[HEAD]).root]
         assert commit.values == values
         assert commit.is_recent == (minute >= min(taken))
         return commit.is_recent
@@ -95,20 +95,11 @@ def test_random_snapshots_restore_an_exact_commit_or_report_that_they_cannot(see
         model.restores(taken, rng.choices((0, MINUTES, MINUTES), k=model.nodes))
 
 
-async def copy_disk(disk, directory):
-    disk = disk.after_crash(random.Random(1))
-    directory.mkdir()
-    for number, _ in await disk.sizes():
-        (directory / f"journal-{number:010}").write_bytes(await disk.read(number))
-    for number, data in disk.history.items():
-        (directory / f"journal-{number:010}{HISTORY}").write_bytes(data)
-
-
 @pytest.mark.slow
 @virtual()
-async def test_a_busy_database_is_restored_although_journals_were_compacted(tmp_path, monkeypatch):
-    monkeypatch.setattr(upkeep, "SMALL_BYTES", 0)
-    monkeypatch.setattr(upkeep, "SPARE", 0)
+async def test_a_busy_database_is_restored_although_its_logs_were_compacted(tmp_path, monkeypatch):
+    limits = writer.WriterLimits(segment_bytes=0, portion_bytes=2000)
+    monkeypatch.setattr(writer, "WriterLimits", lambda: limits)
     looks = [
         *(each for each in LOOKS if each[0] not in ("xadd", "dbsize")),
         *(["get", number] for number in range(200)),
@@ -121,14 +112,15 @@ async def test_a_busy_database_is_restored_although_journals_were_compacted(tmp_
         for name in cluster.names:
             await copy_disk(cluster.disks[name], tmp_path / name)
             for _ in range(3):
-                await call(cluster, *(["set", f"r{n}", "x" * 300, "px", 500] for n in range(40)))
+                await call(cluster, *(["set", f"r{n}", "x" * 900, "px", 500] for n in range(40)))
                 await trio.sleep(1.5)
     async with memory_cluster(1) as cluster, cluster.client() as cache:
         command = "restore", "--snapshots", *tmp_path.iterdir()
         assert (await run(cluster, *command)).code == 0
         assert await call(cluster, *looks) == before
         assert await cache.get("ordinary") == 1
-        for file in tmp_path.glob(f"*/*{HISTORY}"):
+        assert len({file.name for file in tmp_path.glob("*/ordered-*")}) > 1
+        for file in tmp_path.glob("*/ordered-*"):
             file.unlink()
         assert (await run(cluster, *command, "--skip-existing")).code == 1
 

@@ -6,10 +6,18 @@ import trio
 from actors.testing import virtual
 from cluster.core.journal.frames import START
 from cluster.core.storage.unsaved import Portion
+from cluster.redis.ordered.files import writer
 from tests.cli.backups.test_backup import run
-from tests.cli.backups.test_commits import copy_disk
 from tests.cli.backups.test_ordered import call
-from tests.cli.backups.test_restore import ANEW, deleted, looked_at, set_aside, states, value
+from tests.cli.backups.test_restore import (
+    ANEW,
+    copy_disk,
+    deleted,
+    looked_at,
+    set_aside,
+    states,
+    value,
+)
 from tests.cli.backups.test_snapshots import KEPT, REVOKED, play, restored, snapshot
 from tests.cli.kit.fake_shell import World
 from tests.cluster.kit.memory_cluster import empty_cluster, memory_cluster
@@ -109,10 +117,40 @@ async def test_a_queue_is_rescued_from_damaged_files(tmp_path):
             await call(cluster, ["rpush", "queue", task])
         await trio.sleep(2)
         await copy_disk(cluster.disks["n1"], tmp_path / "n1")
-    (file,) = (tmp_path / "n1").iterdir()
-    data = file.read_bytes()
-    file.unlink()
-    file.with_suffix(".damaged").write_bytes(data.replace(tasks[-1], b"damaged"))
+    for file in [*(tmp_path / "n1").iterdir()]:
+        file.with_suffix(".damaged").write_bytes(file.read_bytes().replace(tasks[-2], b"damaged"))
+        file.unlink()
     async with memory_cluster(1) as cluster:
         assert (await run(cluster, "restore", file.parent)).code == 1
-        assert await call(cluster, *[["lpop", "queue"]] * 20) == [*tasks[:-1], None]
+        assert await call(cluster, *[["lpop", "queue"]] * 20) == [*tasks[:-2], None, None]
+
+
+@pytest.mark.slow
+@virtual()
+async def test_a_damaged_image_costs_only_its_keys_and_an_intact_log_is_preferred(
+    tmp_path, monkeypatch
+):
+    limits = writer.WriterLimits(portion_bytes=1)
+    monkeypatch.setattr(writer, "WriterLimits", lambda: limits)
+    values = {b"key %d" % n: b"<%d>" % n * (2000 if n % 10 == 7 else 20) for n in range(200)}
+    async with empty_cluster() as cluster:
+        await start(cluster)
+        await call(cluster, *(["set", *each] for each in values.items()))
+        await trio.sleep(1)
+        await copy_disk(cluster.disks["n2"], tmp_path / "n2", is_old=True)
+        cluster.kill("n1")
+        await cluster.start("n1", seeds=("n2",), data_dir="disk")
+        await trio.sleep(5)
+        await copy_disk(cluster.disks["n1"], tmp_path / "n1", is_old=True)
+    (file,) = (tmp_path / "n1").glob("ordered-*")
+    for text in b"<17><17>", b"<50><50>":
+        flip(file, text)
+    async with memory_cluster(1) as cluster:
+        ran = await run(cluster, "restore", tmp_path / "n1")
+        assert (ran.code, b"parts are damaged or missing" in ran.out) == (1, True)
+        found = zip(values, await call(cluster, *(["get", key] for key in values)), strict=True)
+        intact = {key: value for key, value in found if value is not None}
+        assert intact.items() <= values.items()
+        assert (len(intact) > 140, b"key 17" in intact, b"key 50" in intact) == (True, False, False)
+        await run(cluster, "restore", tmp_path / "n1", tmp_path / "n2", "--skip-existing")
+        assert await call(cluster, *(["get", key] for key in values)) == [*values.values()]

@@ -19,8 +19,8 @@ from cluster.core.storage.record import STR
 from cluster.core.types import Level
 from cluster.errors import Timeout
 from tests.cli.backups.test_backup import bodies, run
-from tests.cli.backups.test_commits import copy_disk
 from tests.cli.backups.test_ordered import call
+from tests.cli.backups.test_restore import copy_disk
 from tests.cluster.kit.memory_cluster import memory_cluster
 
 pytestmark = pytest.mark.slow

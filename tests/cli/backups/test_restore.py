@@ -4,6 +4,7 @@ Exit codes besides 0: 1 (some keys are missing or left out), 2 (usage error).
 """
 
 import json
+import random
 
 import pytest
 import trio
@@ -12,23 +13,34 @@ from actors.testing import virtual
 from cluster.cli.backups import restoring
 from cluster.core.journal.frames import START, framed
 from cluster.core.journal.replay import Moment, SegmentHead
+from cluster.core.reserved_keys import register_key
 from cluster.core.storage.record import make, tombstone, value_of
 from cluster.core.storage.unsaved import Portion
 from cluster.core.types import COUNTER_BITS
 from cluster.management.exports.export_file import parts_of
-from cluster.redis.core.ordered.head import Head
-from cluster.redis.core.ordered.storing import page_prefix, register_key
+from cluster.redis.core.ordered.migration.old_pages import page_prefix
 from cluster.services.journal.contents import packed, packed_head
-from cluster.services.journal.files import old_ending
+from cluster.services.journal.files import JOURNAL, OLD, old_ending
 from tests.cli.backups.test_backup import run
 from tests.cli.backups.test_ordered import EVERY_KIND, LOOKS, call
 from tests.cli.kit.fake_shell import World
 from tests.cli.kit.simulated_shell import SimulatedShell
 from tests.cluster.kit.memory_cluster import empty_cluster, memory_cluster
 from tests.cluster.storage.test_disk import NAMES, start
+from tests.redis.core.ordered.migration.old_writer import old_register
 
 ANEW = Portion(dropped=[0, 1])
 """Begins all partitions anew."""
+
+
+async def copy_disk(disk, directory, *, is_old=False):
+    """Write the files of a simulated disk, as they would be after a power cut or a quarantine."""
+    disk = disk.after_crash(random.Random(1))
+    directory.mkdir(exist_ok=True)
+    for name, files in {JOURNAL: disk, **disk.others}.items():
+        suffix = (f".{old_ending(7)}" if name == JOURNAL else OLD) if is_old else ""
+        for number, _ in await files.sizes():
+            (directory / f"{name}-{number:010}{suffix}").write_bytes(await files.read(number))
 
 
 def stamp_at(minute):
@@ -93,10 +105,7 @@ async def test_journals_of_nodes_fill_the_gaps_of_a_running_cluster(tmp_path, mo
             await cache.delete("deleted")
             await trio.sleep(1)
             for name in NAMES:
-                (tmp_path / name).mkdir()
-                for number, _ in await cluster.disks[name].sizes():
-                    file = tmp_path / name / f"journal-{number:010}.{old_ending(7)}"
-                    file.write_bytes(await cluster.disks[name].read(number))
+                await copy_disk(cluster.disks[name], tmp_path / name, is_old=True)
     before = {file: file.read_bytes() for file in tmp_path.glob("*/*")}
     async with memory_cluster(1) as cluster, cluster.client() as cache:
         shell = SimulatedShell(cluster)
@@ -178,7 +187,7 @@ async def test_mistakes(tmp_path, monkeypatch, arguments, told):
 
 async def test_an_ordered_database_without_its_head_or_pages_is_named(tmp_path):
     keys = [register_key(16), page_prefix(20) + b"1", b"a"]
-    head = make(stamp_at(1), b"\1" + Head("n1", root=bytes(16)).written())
+    head = make(stamp_at(1), b"\1" + old_register((1).to_bytes(16), {}))
     set_aside(tmp_path / "n1", [ANEW, Portion(keys=keys, records=[head, *[value(1, "v")] * 2])])
     ran, found = await looked_at(tmp_path, tmp_path / "n1")
     assert (ran.code, found) == (1, {"a": "v"})
@@ -193,9 +202,7 @@ async def test_ordered_databases_come_back(tmp_path):
         await call(cluster, *EVERY_KIND)
         await call(cluster, ["mset", "kept", "old", "lost", "old"], database=17)
         await trio.sleep(2)
-        for number, _ in await cluster.disks["n1"].sizes():
-            file = tmp_path / f"journal-{number:010}.{old_ending(7)}"
-            file.write_bytes(await cluster.disks["n1"].read(number))
+        await copy_disk(cluster.disks["n1"], tmp_path, is_old=True)
         before = await call(cluster, *LOOKS)
     async with memory_cluster(1) as cluster:
         await call(cluster, ["set", "kept", "new"], database=17)

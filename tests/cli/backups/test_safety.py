@@ -16,11 +16,10 @@ from cluster.cli.backups.importing import Importer
 from cluster.cli.main import parse_line, run_command
 from cluster.cli.shell import client_options
 from cluster.core.identity.proofs import digest_of
-from cluster.services.journal.files import old_ending
 from tests.cli.backups.test_backup import export_of, record_of, run
 from tests.cli.backups.test_from_redis import URL, Redis
 from tests.cli.backups.test_ordered import call
-from tests.cli.backups.test_restore import set_aside, states, value
+from tests.cli.backups.test_restore import copy_disk, set_aside, states, value
 from tests.cli.kit.simulated_shell import SimulatedShell
 from tests.cluster.kit.memory_cluster import empty_cluster, memory_cluster
 from tests.cluster.membership.test_clocks import start_with_skews
@@ -181,9 +180,7 @@ async def test_only_the_clock_of_the_cluster_expires_restored_keys(tmp_path, thr
                 await cache.set(key, "v", ttl=ttl)
                 await call(cluster, ["set", key, "v", "ex", ttl])
         await trio.sleep(2)
-        for number, _ in await cluster.disks["n1"].sizes():
-            file = tmp_path / f"journal-{number:010}.{old_ending(7)}"
-            file.write_bytes(await cluster.disks["n1"].read(number))
+        await copy_disk(cluster.disks["n1"], tmp_path, is_old=True)
     await trio.sleep(60)
     async with memory_cluster(1) as cluster, cluster.client() as cache:
         commands = [("restore", tmp_path)]

@@ -7,7 +7,7 @@ from chaos.runner.scenario import Scenario, run_simulated
 from cluster.cli.backups.restoring import read_offline_journals
 from cluster.core.journal import upkeep
 from cluster.core.storage.record import has_value, value_of
-from tests.cli.backups.test_commits import copy_disk
+from tests.cli.backups.test_restore import copy_disk
 
 pytestmark = pytest.mark.slow
 

@@ -81,7 +81,6 @@ async def test_keys_that_predate_all_snapshots_are_restored(tmp_path):
         async with connect(*cluster.addresses, timeout=PATIENCE_S) as cache:
             assert await cache.get_many(ACCOUNTS) == ACCOUNTS
         assert_intact_and_usable(first, IDLE)
-        assert list(tmp_path.glob("snapshots/n5/*.history")), "journals were compacted meanwhile"
 
         config.write_text("")
         await at_all_nodes(cluster, NodeProcess.kill)

@@ -49,8 +49,8 @@ class Medium:
 
     def _list(self):
         # Open files keep their inode numbers from being used again.
-        self._opened += [os.open(each, os.O_RDONLY) for each in self.path.glob("journal*")]
-        return {each.name: each.stat().st_ino for each in self.path.glob("journal-*")}
+        self._opened += [os.open(each, os.O_RDONLY) for each in self.path.glob("[jo]*")]
+        return {each.name: each.stat().st_ino for each in self.path.glob("*-" + "[0-9]" * 10)}
 
     def write(self, descriptor, data):
         size, found = self._write(descriptor, data), os.fstat(descriptor)
@@ -84,7 +84,7 @@ class Medium:
         del saved[found.st_size :]
 
     def cut_power(self):
-        for each in self.path.glob("journal*"):
+        for each in self.path.glob("[jo]*"):
             each.unlink()
         for name, inode in self._names.items():
             if inode is not None:

@@ -17,7 +17,8 @@ async def disks_with_value(cluster):
     """How many disks would have the value after a power cut now."""
     count = 0
     for disk in map(cluster.copy_of_disk, cluster.disks):
-        count += VALUE in b"".join([await disk.read(number) for number, _ in await disk.sizes()])
+        series = disk, *disk.others.values()
+        count += VALUE in b"".join([await x.read(n) for x in series for n, _ in await x.sizes()])
     return count
 
 
