@@ -26,7 +26,7 @@ MINUTES, PART_BYTES = 12, 100
 
 
 class Model:
-    """A tree of release 0.10.0 with one commit per minute. A write reaches two or three owners."""
+    """A tree of release 0.10.0 with one commit per minute. Writes reach 2 or 3 owners."""
 
     def __init__(self, rng, nodes):
         self.rng, self.nodes = rng, nodes

@@ -2,9 +2,10 @@
 
 import errno
 import os
+import random
 import select
 import stat
-from contextlib import suppress
+from contextlib import closing, suppress
 
 import pytest
 import trio
@@ -14,6 +15,7 @@ from cluster.errors import ClusterError, ConfigError
 from cluster.services.journal.appender import FileAppender
 from cluster.services.journal.files import Directory
 from tests.cluster.kit.memory_cluster import empty_cluster
+from tests.redis.ordered.files import owner as logs
 from tests.services.journal.test_loading import example, load, records
 
 
@@ -53,7 +55,7 @@ class Medium:
         return {each.name: each.stat().st_ino for each in self.path.glob("*-" + "[0-9]" * 10)}
 
     def write(self, descriptor, data):
-        size, found = self._write(descriptor, data), os.fstat(descriptor)
+        found, size = os.fstat(descriptor), self._write(descriptor, data)
         if stat.S_ISREG(found.st_mode):
             start = os.lseek(descriptor, 0, os.SEEK_CUR) - size
             self._dirty.setdefault(found.st_ino, []).append((start, bytes(data[:size])))
@@ -161,6 +163,39 @@ async def test_acknowledged_writes_survive_any_failed_sync(tmp_path, monkeypatch
     finally:
         directory.close()
     assert medium.syncs > failing
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kills", [False, True])
+@virtual(horizon_s=3000)
+async def test_reported_log_entries_survive_any_failed_sync(tmp_path, kills):
+    for failing in range(1, 19):
+        path, rng = tmp_path / str(failing), random.Random(failing)
+        with (
+            closing(LastingDirectory(str(path))) as directory,
+            pytest.MonkeyPatch.context() as patch,
+        ):
+            medium = Medium(path, patch)
+            medium.failing, medium.kills = {failing}, kills
+            states = [logs.EMPTY]
+            for _ in range(4):
+                medium.is_dead = False
+                try:
+                    series, _ = await logs.load(directory)
+                except OSError:  # the node exits, and is started again
+                    continue
+                assert logs.state_of(series.log) in states
+                async with logs.Owner(series, rng).running() as owner:
+                    for _ in range(2):
+                        owner.commit() if owner.log.origin else owner.copy(count=5)
+                        await trio.sleep(1)
+                states = owner.states
+            medium.cut_power()
+            medium.is_dead, medium.failing = False, ()
+            series, warnings = await logs.load(directory)
+            assert (logs.state_of(series.log) in states, warnings) == (True, [])
+            assert medium.syncs > failing
+            assert series.log.last.index > 5
 
 
 def test_a_new_directory_is_created_again_if_its_sync_has_failed(tmp_path, monkeypatch):
