@@ -13,7 +13,7 @@ from cluster.redis.core.ordered.transactions import (
     TransactionOutcome,
 )
 from tests.redis.core.ordered import test_hostile_store as hostile
-from tests.redis.core.ordered.test_late_batches import answers_to, calm
+from tests.redis.core.ordered.test_late_batches import answers_to, calm, note_entries
 
 VALUE = b"v" * 30_000
 TAKE = [b"getdel", b"k"]
@@ -21,8 +21,8 @@ TAKE = [b"getdel", b"k"]
 
 @pytest.fixture
 def world(monkeypatch):
-    """n1 leads, and the value of `k` lies in a page."""
-    limits = attrs.evolve(hostile.LIMITS, value_max=1 << 16, cache_bytes=1 << 20, slice_steps=1000)
+    """n1 leads, and `k` has a large value."""
+    limits = attrs.evolve(hostile.LIMITS, value_max=1 << 16, slice_steps=1000)
     monkeypatch.setattr(hostile, "LIMITS", limits)
     monkeypatch.setattr(ahead, "WAIT_S", 0.25)  # messages take up to 10 ms here
     world = calm()
@@ -47,25 +47,13 @@ def lose(world, *kinds):
     return lost
 
 
-def note_writes(world):
-    """Return a list that gets the size of each value that is written from now on."""
-    sizes = []
-
-    def serve(node, request, real=world.serve):
-        sizes.extend(map(len, getattr(request, "bodies", ())))
-        real(node, request)
-
-    world.serve = serve
-    return sizes
-
-
 @pytest.mark.parametrize("node", ["n1", "n2"])
 @pytest.mark.parametrize(
     "commands",
     [[[b"getex", b"k", b"ex", b"600"]], [[b"get", b"k"], [b"expire", b"k", b"600"]], [TAKE]],
 )
-def test_a_read_beside_a_write_stores_a_tenth_at_most(world, node, commands):
-    sizes = note_writes(world)
+def test_a_read_beside_a_write_stores_a_tenth_at_most(monkeypatch, world, node, commands):
+    sizes = note_entries(monkeypatch)
     assert answers_to(world, node, *commands)[0] == VALUE
     world.run_for(15)
     assert 0 < sum(sizes) < len(VALUE) / 10

@@ -1,16 +1,14 @@
-"""A deleted or trimmed collection is removed page by page, and its neighbours stay whole."""
+"""A deleted or trimmed collection is removed in steps, and its neighbours stay whole."""
 
 import pytest
 
 from cluster.redis.core.commands.table import COMMANDS
 from cluster.redis.core.ordered.commands import layout
 from cluster.redis.core.ordered.runtime.limits import OrderedLimits
-from cluster.redis.core.ordered.tree import PageCache, TreeRewrite
 from tests.redis.core.ordered import test_hostile_store as hostile
 from tests.redis.core.ordered.commands.run import Store
 from tests.redis.core.ordered.commands.test_growth import filled, names
-from tests.redis.core.ordered.test_late_batches import calm
-from tests.redis.core.ordered.test_rows import Stored
+from tests.redis.core.ordered.test_late_batches import calm, note_entries
 
 
 def answer(world, line, *words):
@@ -22,20 +20,21 @@ def answer(world, line, *words):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("size", [5_000, 50_000])
-def test_upkeep_deletes_few_rows_of_a_large_list(size, monkeypatch):
+def test_upkeep_frees_a_large_list_on_all_owners_in_small_commits(size, monkeypatch):
     monkeypatch.setattr(hostile, "LIMITS", OrderedLimits(value_max=1 << 20, timeout_s=2.0))
     world = calm()
     answer(world, "RPUSH l", *names(range(size)))
     world.run_for(11)
-    deleted, delete_all = [], layout.delete_all
-    monkeypatch.setattr(layout, "delete_all", lambda *x: deleted.append(n := delete_all(*x)) or n)
+    sizes = note_entries(monkeypatch)
     answer(world, "DEL l")
     world.run_for(15)
-    assert sum(deleted) < 2_000
-    assert len(world.keys(hostile.page_prefix(16))) == 1
+    assert max(sizes) < 50_000
+    assert max(logs[16].table.row_count for logs in world.logs.values()) < 10
 
 
-def delete_among_neighbours(seed):
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(3))
+def test_neighbours_survive_the_removal_and_takeovers(seed):
     world = hostile.World(seed)
     world.is_hostile = False
     lists = {f"l{number}": names(range(world.rng.randrange(100, 700))) for number in range(5)}
@@ -53,25 +52,9 @@ def delete_among_neighbours(seed):
     world.run_for(30)
     assert {key: answer(world, f"LRANGE {key} 0 -1") for key in lists} == lists
     world.run_for(30)
-    assert not hostile.unused_pages(world)
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", range(3))
-def test_neighbours_survive_the_removal_and_takeovers(seed):
-    delete_among_neighbours(seed)
-
-
-@pytest.mark.slow
-def test_dropping_a_neighbours_leaf_is_noticed(monkeypatch):
-    real = PageCache.leaves_within
-
-    def too_far(cache, root, start, stop):
-        return real(cache, root, start, stop + b"\x80" + bytes(6) + b"\x40")
-
-    monkeypatch.setattr(PageCache, "leaves_within", too_far)
-    with pytest.raises(AssertionError):
-        [*map(delete_among_neighbours, range(3))]
+    for logs in world.logs.values():
+        assert not logs[16].table.count(layout.GARBAGE, layout.after(layout.GARBAGE))
+        assert logs[16].table.row_count < sum(map(len, lists.values())) + 30
 
 
 @pytest.mark.parametrize("size", [600, pytest.param(6_000, marks=pytest.mark.slow)])
@@ -104,19 +87,6 @@ def test_a_large_xtrim_equals_many_small_ones(size, kept, by):
         assert at_once(line) == in_steps(line)
 
 
-def test_a_dropped_first_leaf_keeps_the_changes_of_lower_keys():
-    stored = Stored(100)
-    for name in names(range(100)):
-        stored.rows.put(b"m" + name, b"garbage")
-    stored.checkpoint()
-    root, changes = stored.rows.root, {b"a": b"live"}
-    garbage = [*stored.cache.leaves_within(root, b"m", b"n")]
-    new = TreeRewrite(
-        stored.cache, root, changes, lambda _: 100, lambda _: b"n%d" % next(stored.ids), garbage
-    )
-    assert stored.cache.get_many(new.root, [b"a", b"m000000"]) == [b"live", None]
-
-
 @pytest.mark.parametrize("size", [600, pytest.param(6_000, marks=pytest.mark.slow)])
 def test_removing_most_of_a_sorted_set_writes_only_the_rest(size):
     store, top = filled(size), names(range(size - 10, size))
@@ -141,6 +111,5 @@ def test_the_copied_rest_of_a_sorted_set_keeps_its_long_names_in_order():
     longs = [b"x" * layout.SHORT_BYTES + name for name in names(range(5))]
     store("ZADD z", *(word for name in longs for word in (b"1000", name)))
     assert store("ZREMRANGEBYSCORE z 0 999") == 600
-    store.stored.checkpoint()
     assert store("ZRANGE z 0 -1") == longs
     assert [store("ZRANK z", name) for name in longs] == [*range(5)]

@@ -15,23 +15,17 @@ import pytest
 
 from cluster.core.messages import operations as op
 from cluster.core.replicator.paxos.atomic import Act, AtomicStep, execute_steps
-from cluster.core.storage import record as rec
 from cluster.core.types import VALUE_BYTES_MAX
 from cluster.redis.core.commands.answers import decoded
 from cluster.redis.core.ordered.databases import OrderedDatabases
-from cluster.redis.core.ordered.leading.term import Term
-from cluster.redis.core.ordered.log import takeover
 from cluster.redis.core.ordered.log.entries import Entry, Image
 from cluster.redis.core.ordered.log.owners import DatabaseOwners
-from cluster.redis.core.ordered.log.replica import Replica
-from cluster.redis.core.ordered.log.replication import Replication
 from cluster.redis.core.ordered.log.stored import StoredLog
 from cluster.redis.core.ordered.rows import Rows
 from cluster.redis.core.ordered.runtime.counts import OrderedCounts
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.limits import OrderedLimits
 from cluster.redis.core.ordered.sending.pending import PendingTransaction
-from cluster.redis.core.ordered.storing import DatabaseStore
 from cluster.redis.core.ordered.transactions import Ending, Transaction
 from cluster.redis.core.register_steps import KEY_COMMANDS
 from cluster.redis.ordered.coroutine import as_coroutine

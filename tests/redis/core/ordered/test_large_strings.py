@@ -32,11 +32,11 @@ def test_a_pipeline_takes_one_commit(monkeypatch, line, size_bytes):
 def test_many_clients_share_a_copy(monkeypatch):
     world = world_with(monkeypatch)
     answers_to(world, "n1", [b"set", b"k", bytes(SIZE_BYTES)])
-    before = world.counts.checkpoints
+    before = world.counts.commits
     calls = at_once(world, [[b"setbit", b"k", b"%d" % bit, b"1"] for bit in range(30)])
     world.run_for(1)
     assert {each["ending"] for each in calls} == {Ending.DONE}
-    assert world.counts.checkpoints - before == 2
+    assert world.counts.commits - before == 2
 
 
 @pytest.mark.parametrize("line", CHANGES)
@@ -105,6 +105,6 @@ def test_patches_are_undone_and_kept_like_other_changes():
             case "keep":
                 rows.keep()
                 values_at.clear()
-                assert Rows(tail=rows.tail()).get(b"k") == value
+                assert repr(rows.table.get(b"k")) == repr(value)
         values_at[rows.mark()] = value
         assert repr(rows.get(b"k")) == repr(value), "no reader gets the draft itself"

@@ -5,8 +5,8 @@ import pytest
 
 from cluster.redis.core.ordered import transactions
 from cluster.redis.core.ordered.chunking import parts_of
-from cluster.redis.core.ordered.leading.checkpoints import CACHES_MAX
 from cluster.redis.core.ordered.leading.leader import DatabaseLeader
+from cluster.redis.core.ordered.log.replication import Replication
 from cluster.redis.core.ordered.runtime import scheduler
 from cluster.redis.core.ordered.sending import route
 from cluster.redis.core.ordered.sending.pending import PendingTransaction
@@ -16,17 +16,15 @@ from cluster.redis.core.ordered.transactions import (
     TransactionBatch,
     TransactionKind,
 )
-from cluster.redis.core.ordered.tree import PageCache
 from tests.redis.core.ordered import test_hostile_store as hostile
 
 GET, INCR = [b"get", b"n"], [b"incr", b"n"]
 
 
-def calm():
+def calm(**options):
     """A world in which n1 leads, and nothing fails by itself."""
-    world = hostile.World(0)
+    world = hostile.World(0, **options)
     world.is_hostile = False
-    world.knows_owners = False
     for name in world.nodes:
         answers_to(world, name, GET)
     return world
@@ -36,6 +34,18 @@ def answers_to(world, name, *commands):
     entry = world.submit(name, *commands)
     world.run_for(0.5)
     return entry["answers"]
+
+
+def note_entries(monkeypatch):
+    """Return a list that gets the size of each entry that a leader commits from now on."""
+    sizes = []
+
+    def commit(replication, chunks, real=Replication.commit):
+        sizes.append(sum(map(len, chunks)))
+        return real(replication, chunks)
+
+    monkeypatch.setattr(Replication, "commit", commit)
+    return sizes
 
 
 def send_as_0_2_0(world, leader, number, *commands):
@@ -117,13 +127,13 @@ def test_no_late_copy_of_an_empty_pop_takes_an_element(monkeypatch, delay_s, nex
     assert answers_to(world, next_leader, [b"llen", b"q"]) == [1]
 
 
-def test_the_answers_to_many_empty_pops_cause_no_checkpoint():
+def test_the_answers_to_many_empty_pops_cause_no_commit():
     world = calm()
     commits = world.counts.commits
     pop = world.submit("n2", *[[b"lpop", b"q"]] * 40)
     world.run_for(15)
     assert pop["answers"] == [None] * 40
-    assert (world.counts.checkpoints, world.counts.commits) == (0, commits)
+    assert world.counts.commits == commits
 
 
 def test_a_consumer_that_has_polled_does_not_seem_idle_to_the_next_leader():
@@ -181,24 +191,3 @@ def test_a_pop_is_not_undone_because_its_commit_was_long(monkeypatch):
     world.run_for(40)
     assert ended == [Ending.HELD, Ending.DONE]
     assert answers_to(world, "n2", [b"llen", b"q"]) == [0]
-
-
-@pytest.mark.slow
-def test_a_commit_that_waits_for_many_checkpoints_keeps_few_pages(monkeypatch):
-    def add(cache, *page, real=PageCache.add):
-        real(cache, *page)
-        sizes.append(cache.memory_bytes)
-
-    limits = attrs.evolve(hostile.LIMITS, slice_steps=100, cache_bytes=40_000, page_bytes=1000)
-    monkeypatch.setattr(hostile, "LIMITS", limits)
-    monkeypatch.setattr(PageCache, "add", add)
-    world, sizes = calm(), []
-    answers_to(world, "n1", [b"rpush", b"a", b"x"], [b"rpush", b"b", *[b"x"] * 1000])
-    world.run_for(2)
-    let_n3_lead(world)
-    world.submit("n2", INCR)  # the next two wait together, and the last one has to load a page
-    push = world.submit("n2", [b"rpush", b"a", *[b"x"] * 4000])
-    world.submit("n2", [b"lindex", b"b", b"500"])
-    world.run_for(10)
-    assert push["answers"] == [4001]
-    assert max(sizes) < CACHES_MAX * limits.cache_bytes

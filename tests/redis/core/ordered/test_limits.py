@@ -3,7 +3,8 @@
 import attrs
 import pytest
 
-from cluster.redis.core.ordered.storing import page_prefix
+from cluster.core.types import NODE_ID_CHARS_MAX
+from cluster.redis.core.ordered.log.register import VALUE_BYTES_MIN
 from cluster.redis.core.ordered.transactions import Ending
 from tests.redis.core.ordered import test_hostile_store as hostile
 
@@ -24,21 +25,22 @@ def answer_at(world, node, *words):
 
 
 @pytest.mark.slow
-def test_a_deleted_list_that_is_larger_than_a_node_loads_is_freed(monkeypatch):
+def test_a_deleted_list_of_large_elements_is_freed(monkeypatch):
     value = bytes(1 << 20)
-    world = world_with(monkeypatch, value_max=len(value), cache_bytes=8 << 20, sweep_s=3600.0)
+    world = world_with(monkeypatch, value_max=len(value))
     for _ in range(8):
         answer_at(world, "n1", b"rpush", b"list", *[value] * 10)
     answer_at(world, "n1", b"del", b"list")
     world.run_for(30)
-    assert sum(len(world.records[key]) for key in world.keys(page_prefix(16))) < len(value)
+    for logs in world.logs.values():
+        assert logs[16].table.size_bytes + logs[16].entries_bytes < len(value)
 
 
-def test_new_nodes_find_room_in_the_smallest_head(monkeypatch):
-    world = world_with(monkeypatch, value_max=1024)
-    for number in range(1, 30):
-        name = f"node-{number}".ljust(2 * number, "x")
-        monkeypatch.setattr(hostile, "NODES", (name,))
-        world.nodes, world.events, world.still_until[name] = {}, [], 0.0
-        world.restart(name)
+def test_the_smallest_value_limit_suffices_for_many_nodes_with_long_names(monkeypatch):
+    monkeypatch.setattr(hostile, "LIMITS", attrs.evolve(hostile.LIMITS, value_max=VALUE_BYTES_MIN))
+    names = tuple(f"node-{number}".ljust(NODE_ID_CHARS_MAX, "x") for number in range(16))
+    world = hostile.World(1, names, names[:5])
+    world.is_hostile = False
+    for number, name in enumerate(names, 1):
         assert answer_at(world, name, b"incr", b"n") == number
+    assert max(map(len, filter(None, world.records.values()))) < VALUE_BYTES_MIN

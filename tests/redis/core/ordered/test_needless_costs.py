@@ -1,15 +1,13 @@
-"""Large answers, reads of pages, short strings and takeovers cause no needless wait or refusal."""
+"""Large answers, short strings and takeovers cause no needless wait or refusal."""
 
 import pytest
 
-from cluster.core.messages import operations as op
-from cluster.core.reserved_keys import ROOM_PREFIX
 from cluster.redis.core.commands.table import COMMANDS
 from cluster.redis.core.ordered.budget import transaction_bytes_max
 from cluster.redis.core.ordered.commands.layout import SHORT_STRING_BYTES
 from cluster.redis.core.ordered.runtime.limits import OrderedLimits
+from cluster.redis.core.ordered.runtime.memory import RowMemory
 from cluster.redis.core.ordered.sending.deadlines import RESEND_BYTES_S
-from cluster.redis.core.ordered.storing import page_prefix
 from cluster.redis.core.ordered.transactions import Ending
 from tests.redis.core.ordered import test_hostile_store as hostile
 from tests.redis.core.ordered.commands.run import Store
@@ -22,10 +20,16 @@ GETEX = [b"getex", b"k", b"ex", b"600"]
 
 
 @pytest.fixture
-def world(monkeypatch):
+def full():
+    """A list that is not empty while the owners are full."""
+    return []
+
+
+@pytest.fixture
+def world(monkeypatch, full):
     """n1 leads with the default limits, and each message takes a millisecond."""
     monkeypatch.setattr(hostile, "LIMITS", LIMITS)
-    world = calm()
+    world = calm(memory=RowMemory(is_full=lambda: bool(full)))
     world.slow = {}  # by node: the seconds that its messages take instead
 
     def later(function, *arguments):
@@ -71,26 +75,6 @@ def test_the_waits_for_several_nodes_do_not_add_up(world):
     assert max(each["ended"] - each["began"] for each in (first, second)) < 0.5
 
 
-def test_a_page_that_does_not_arrive_costs_one_timeout(world):
-    def serve(node, request, real=world.serve):
-        if isinstance(request, op.Read) and request.keys[0].startswith(page_prefix(16)):
-            reply = op.Refused(request.request_id, op.FailureCode.TIMEOUT, "no owner answers")
-            timed_out = node, lambda: node.on_store_replies([reply])
-            world.events.append((request.deadline, next(world.order), world.at, timed_out))
-        else:
-            real(node, request)
-
-    world.run_for(15)
-    let_n3_lead(world)
-    world.run_for(2)
-    world.nodes["n3"].sender(16).leader._term._tree._cache.trim(0)
-    world.serve = serve
-    write = world.submit("n2", [b"append", b"k", b"x"])
-    world.run_for(6)
-    assert write["ending"] is Ending.UNAVAILABLE
-    assert write["ended"] - write["began"] < 1.5 * LIMITS.timeout_s
-
-
 def with_sessions(count, options=""):
     store = Store()
     for number in range(count):
@@ -131,25 +115,18 @@ def test_an_answer_crosses_a_slow_link_once(world):
 
 
 @pytest.mark.parametrize("stays_full", [False, True])
-def test_a_node_that_leads_again_asks_whether_the_owners_are_still_full(world, stays_full):
-    def serve(node, request, real=world.serve):
-        if is_full and isinstance(request, op.Write) and request.keys[0].startswith(ROOM_PREFIX):
-            reply = op.Refused(request.request_id, op.FailureCode.FULL, "no room")
-            world.later(world.at, node, lambda: node.on_store_replies([reply]))
-        else:
-            real(node, request)
-
+def test_a_node_that_leads_again_asks_whether_the_owners_are_still_full(world, full, stays_full):
     def is_push_refused():
         push = world.submit("n1", [b"rpush", b"q", b"task"])
         world.run_for(0.1)
         return push["ending"] is Ending.REFUSED
 
-    world.serve, is_full = serve, True
-    world.run_for(15)  # a checkpoint learns that the owners are full
+    full.append(True)
     assert is_push_refused()
     let_n3_lead(world)
     answers_to(world, "n1", GET)
-    is_full = stays_full
+    if not stays_full:
+        full.clear()
     world.run_for(5)
     world.at(world.nodes["n1"], lambda: world.nodes["n1"].sender(16).route.lead_instead("n3"))
     assert is_push_refused() == stays_full

@@ -10,9 +10,7 @@ import attrs
 import pytest
 
 from cluster.redis.core.event_setting import setting_of
-from cluster.redis.core.ordered import budget
 from cluster.redis.core.ordered.budget import LARGE_WORK_BYTES, BudgetAccess
-from cluster.redis.core.ordered.leading import checkpoints
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
 from cluster.redis.core.ordered.storing import StoreFailedError
 from cluster.redis.core.ordered.transactions import Ending, Transaction, TransactionKind
@@ -26,7 +24,7 @@ ONE_AT_A_TIME = BudgetAccess(size_bytes=lambda: 16 * LARGE_WORK_BYTES)
 
 @pytest.fixture
 def large_values(monkeypatch):
-    limits = attrs.evolve(hostile.LIMITS, value_max=1 << 20, cache_bytes=1 << 20, slice_steps=1000)
+    limits = attrs.evolve(hostile.LIMITS, value_max=1 << 20, slice_steps=1000)
     monkeypatch.setattr(hostile, "LIMITS", limits)
 
 
@@ -34,7 +32,6 @@ def calm(**options):
     """A world in which n1 leads all databases, and nothing fails by itself."""
     world = hostile.World(0, **options)
     world.is_hostile = False
-    world.knows_owners = False
     for database in DATABASES:
         world.submit("n1", [b"get", b"n"], database=database)
     world.run_for(0.5)
@@ -64,7 +61,8 @@ def test_a_request_wakes_only_the_flows_of_its_database(monkeypatch):
     write = world.submit("n1", [b"incr", b"n"], database=17)
     world.run_for(0.1)
     assert write["answers"] == [1]
-    assert woken == {world.nodes["n1"].sender(17)._scheduler}
+    own = [node.replicas[17].scheduler for node in world.nodes.values()]
+    assert woken - {*own} == {world.nodes["n1"].sender(17)._scheduler}
 
 
 def write_large_values(world):
@@ -98,33 +96,12 @@ def test_a_lost_wake_up_is_found(monkeypatch):
         write_large_values(calm(budget=ONE_AT_A_TIME))
 
 
-def test_the_pages_that_a_report_has_loaded_follow_the_budget(monkeypatch):
-    cache_bytes_min = 5000
-    for module in (budget, checkpoints):
-        monkeypatch.setattr(module, "CACHE_BYTES_MIN", cache_bytes_min)
-    used_bytes, budget_bytes = [], 1 << 30
-    world = calm(budget=BudgetAccess(lambda: budget_bytes, used_bytes.append))
-    world.submit("n1", *[[b"rpush", b"queue %d" % number, b"task"] for number in range(40)])
-    world.run_for(1)
-    world.restart("n1")
-    world.submit("n1", [b"get", b"n"])
-    world.run_for(0.2)
-    assert used_bytes[-1] < cache_bytes_min
-    reports = report_queues(world, "n1")
-    world.run_for(0.4)
-    assert reports[0].has_leader
-    assert used_bytes[-1] > cache_bytes_min
-    budget_bytes = 0
-    world.run_for(checkpoints.SHRINK_S)
-    assert used_bytes[-1] <= cache_bytes_min
-
-
 def disturb(world, number):
     """Do something at random that concerns one database, or all of a node."""
     rng = world.rng
     name, database = rng.choice(hostile.NODES), rng.choice(DATABASES)
     node = world.nodes[name]
-    match rng.choice(["push", "push", "pop", "large", "large", "backup", "report", "down", "stop"]):
+    match rng.choice(["push", "push", "pop", "large", "large", "head", "report", "down", "stop"]):
         case "push":
             world.submit(name, [b"rpush", b"queue", b"task"], database=database)
         case "pop":
@@ -133,9 +110,8 @@ def disturb(world, number):
         case "large":
             for each in DATABASES:
                 world.submit(name, [b"set", b"k", LARGE], database=each)
-        case "backup":
-            keep = Transaction((), TransactionKind.KEEP_PAGES, keep_ms=500)
-            world.submit_transaction(name, keep, database)
+        case "head":
+            world.submit_transaction(name, Transaction((), TransactionKind.READ_HEAD), database)
         case "report":
             report_queues(world, name)
         case "down":
@@ -159,5 +135,5 @@ def test_no_wake_up_is_lost_whatever_databases_share():
             disturb(world, number)
             world.run_for(world.rng.choice([0, 0.005, 0.05, 0.5]))
         totals.update(attrs.asdict(world.counts))
-    for name in ("memory_waits", "events", "takeovers", "pages_loaded"):
+    for name in ("memory_waits", "events", "takeovers"):
         assert totals[name] > 10, name

@@ -5,8 +5,9 @@ import pytest
 
 from cluster.redis.core.ordered import script_digests
 from cluster.redis.core.ordered.chunking import PartJoiner, parts_of
-from cluster.redis.core.ordered.leading import leader
+from cluster.redis.core.ordered.leading import term
 from cluster.redis.core.ordered.leading.calls import TransactionCalls
+from cluster.redis.core.ordered.leading.shared import SharedLeaderState
 from cluster.redis.core.ordered.transactions import (
     Ending,
     Relayed,
@@ -82,24 +83,24 @@ def test_a_batch_may_have_more_scripts_than_a_leader_keeps():
 
 
 def test_a_leader_of_0_4_0_always_gets_the_source(monkeypatch):
-    def answer(*arguments, real=leader._Term.answer):
+    def answer(*arguments, real=term.Term.answer):
         return attrs.evolve(real(*arguments), keeps_scripts=False)
 
     world = calm()
     sources_sent(world, "n2", A)
-    monkeypatch.setattr(leader._Term, "answer", answer)
+    monkeypatch.setattr(term.Term, "answer", answer)
     let_n3_lead(world)
     assert [sources_sent(world, "n2", A) for _ in range(3)] == [b"a"] * 3
 
 
 def test_the_size_of_a_transaction_includes_a_source_that_has_not_travelled(monkeypatch):
-    def prepare_large(_, transaction):
-        sizes.append(transaction.size_bytes)
+    def wait_for_memory(_, database, size_bytes):
+        sizes.append(size_bytes)
         yield from ()
 
     world, sizes = calm(), []
-    monkeypatch.setattr(leader, "LARGE_WORK_BYTES", len(A))
-    monkeypatch.setattr(leader._Term, "_prepare_large", prepare_large)
+    monkeypatch.setattr(term, "LARGE_WORK_BYTES", len(A))
+    monkeypatch.setattr(SharedLeaderState, "wait_for_memory", wait_for_memory)
     assert [sources_sent(world, "n2", A) for _ in range(2)] == [b"a", b""]
     assert sizes == [Transaction([[b"eval", A, b"0", b"x"]]).size_bytes] * 2
 

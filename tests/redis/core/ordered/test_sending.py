@@ -9,6 +9,8 @@ import pytest
 from cluster.redis.core.ordered.answers.ahead import _receipt_text
 from cluster.redis.core.ordered.leading.group_commit import MISSES_MAX, RETRY_EVERY, GroupCommit
 from cluster.redis.core.ordered.leading.shared import SharedLeaderState
+from cluster.redis.core.ordered.log.owners import DatabaseOwners
+from cluster.redis.core.ordered.log.register import Registration
 from cluster.redis.core.ordered.runtime.counts import OrderedCounts
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.limits import OrderedLimits
@@ -53,7 +55,7 @@ def host():
         clock=lambda: 0.0,
         reachable=peers,
         members=lambda: peers,
-        owners_of=lambda _: (),
+        owners=lambda _: DatabaseOwners(("n1",), ("n1",)),
         run_script=None,
     )
 
@@ -79,9 +81,9 @@ def pops(scheduler, queue):
 
 
 @pytest.fixture
-def route(scheduler, host, pops):
+def route(node, scheduler, host, pops):
     """A route that follows n2."""
-    shared = SharedLeaderState(scheduler, host, CommitTracer(host))
+    shared = SharedLeaderState(node, host, CommitTracer(host))
     route = LeaderRoute(
         scheduler,
         host,
@@ -91,7 +93,7 @@ def route(scheduler, host, pops):
         pops,
         LeaderChecks(scheduler, host),
     )
-    list(route.follow_or_take_over("n2"))
+    list(route._follow_or_replace(b"stamp", Registration("n2")))
     return route
 
 
@@ -167,14 +169,14 @@ def test_a_node_takes_over_from_a_silent_leader(route):
     assert copies_until_silent(route) == UNANSWERED_MAX
     route.give_up_silent_target()
     assert route.state is RouteState.SEARCHING
-    list(route.follow_or_take_over("n2"))
+    list(route._follow_or_replace(b"stamp", Registration("n2")))
     assert route.state is RouteState.LEADING
 
 
 def test_a_new_leader_has_an_unknown_term_and_gets_more_time(route):
     route.note_term("n2", 5)
     assert route.term == 5
-    route.on_took_over("n3", is_newcomer=False)
+    route.on_took_over("n3")
     assert route.term == NO_TERM
     assert copies_until_silent(route) == PATIENT_UNANSWERED_MAX
 

@@ -1,4 +1,4 @@
-"""Commands read and write pages, not rows, and their cost grows with a collection as in Redis."""
+"""Commands read and write rows in blocks, and their cost grows with a collection as in Redis."""
 
 import random
 from bisect import insort
@@ -9,23 +9,11 @@ import pytest
 from cluster.redis.core.commands.answers import PIECE_BYTES, PIECE_ITEMS, RESP2, decoded, pieces
 from cluster.redis.core.commands.table import COMMANDS
 from cluster.redis.core.ordered.commands.layout import SHORT_BYTES
-from cluster.redis.core.ordered.packing import packed, unpacked
-from cluster.redis.core.ordered.pages import PackedColumn
 from cluster.redis.core.ordered.rows import Rows
-from cluster.redis.core.ordered.tree import MissingPagesError, PageCache, TreeRewrite
+from cluster.redis.core.ordered.table import LEAF_ROWS
 from tests.redis.core.ordered.commands.run import Store
-from tests.redis.core.ordered.test_rows import Stored
 
 SIZES = 400, pytest.param(4_000, marks=pytest.mark.slow)
-
-
-class Paged(Store):
-    """A database whose rows lie in pages."""
-
-    def __init__(self, page_bytes=8192):
-        super().__init__()
-        self.stored = Stored(page_bytes)
-        self.rows = self.stored.rows
 
 
 def names(numbers):
@@ -33,8 +21,8 @@ def names(numbers):
 
 
 @cache
-def pages_of(size):
-    store, members = Paged(), names(range(size))
+def table_of(size):
+    store, members = Store(), names(range(size))
     store("ZADD z", *(word for name in members for word in (name.lstrip(b"0") or b"0", name)))
     store("ZADD a", *(word for name in members for word in (b"0", name)))
     store("HSET h", *(word for name in members for word in (name, b"v")))
@@ -42,17 +30,12 @@ def pages_of(size):
     store("RPUSH l", *members)
     store("RPUSH gaps", b"first", b"gap", *members)
     store("LREM gaps 1 gap")
-    store.stored.checkpoint()
-    return store.rows.root, store.stored.pages
+    return store.rows.table
 
 
-def filled(size, *, is_cold=False):
-    store = Paged()
-    root, pages = pages_of(size)
-    store.stored.pages, store.stored.ids = dict(pages), iter(range(10**6, 10**7))
-    store.rows = store.stored.rows = Rows(store.stored.cache, root)
-    for page_id, data in () if is_cold else pages.items():
-        store.stored.cache.load(page_id, data)
+def filled(size):
+    store = Store()
+    store.rows = Rows(table_of(size).copy())
     return store
 
 
@@ -75,7 +58,7 @@ def count_calls(monkeypatch, owner, method):
         ("LRANGE gaps {0} {0}", -1),
     ],
 )
-def test_an_offset_skips_whole_pages(size, line, offset):
+def test_an_offset_skips_whole_leaves(size, line, offset):
     store = filled(size)
     assert store(line.format(size // 2)) == names([size // 2 + offset])
     assert store.touched <= 10
@@ -85,22 +68,20 @@ def test_an_offset_skips_whole_pages(size, line, offset):
 @pytest.mark.parametrize(
     "line", ["LREM l 1 absent", "LPOS l absent", "LINSERT l AFTER absent x", "LREM gaps 0 absent"]
 )
-def test_a_search_unpacks_no_page_that_lacks_the_element(size, line, monkeypatch):
+def test_a_search_reads_leaf_by_leaf(size, line, monkeypatch):
     store = filled(size)
-    unpackings = count_calls(monkeypatch, PackedColumn, "__iter__")
     reads = count_calls(monkeypatch, Rows, "spend")
     store(line)
-    assert not unpackings
-    assert len(reads) <= 12 + size // 200
+    assert len(reads) <= 12 + 2 * size // LEAF_ROWS
 
 
 @pytest.mark.parametrize("size", SIZES)
 @pytest.mark.parametrize("line", ["LRANGE l 0 -1", "HGETALL h", "SMEMBERS s", "ZRANGE z 0 -1"])
-def test_a_whole_collection_is_read_page_by_page(size, line, monkeypatch):
+def test_a_whole_collection_is_read_leaf_by_leaf(size, line, monkeypatch):
     store = filled(size)
     reads = count_calls(monkeypatch, Rows, "spend")
     assert sorted(store(line)) == names(range(size))
-    assert len(reads) <= 12 + size // 100
+    assert len(reads) <= 12 + 2 * size // LEAF_ROWS
 
 
 @pytest.mark.parametrize("size", SIZES)
@@ -127,7 +108,7 @@ def test_cheap_rows_make_long_slices(size, line, rows_per_pause):
 @pytest.mark.parametrize("line", ["SINTER s s", "SDIFF s s", "ZINTER 2 z a", "SINTERSTORE t s s"])
 def test_set_operations_look_up_members_in_batches(size, line, monkeypatch):
     store = filled(size)
-    lookups = count_calls(monkeypatch, PageCache, "get")
+    lookups = count_calls(monkeypatch, Rows, "get")
     store(line)
     assert len(lookups) <= 10
 
@@ -139,15 +120,9 @@ def test_set_operations_look_up_members_in_batches(size, line, monkeypatch):
 def test_many_keys_are_looked_up_together(size, command, expected, monkeypatch):
     store, keys = filled(size), names(range(100))
     store("MSET", *(word for key in keys for word in (key, key)))
-    store.stored.checkpoint()
-    lookups = count_calls(monkeypatch, PageCache, "get")
+    lookups = count_calls(monkeypatch, Rows, "get")
     assert store(command, *keys, *keys) == expected
     assert len(lookups) <= 3
-
-
-def test_linsert_does_not_take_a_missing_page_for_a_missing_pivot():
-    store = filled(1_000, is_cold=True)
-    assert store.stored.loading(lambda: store("LINSERT l AFTER 000999 x")) == 1_001
 
 
 def test_a_batch_of_stream_entries_is_acknowledged_and_deleted_at_once(monkeypatch):
@@ -159,29 +134,6 @@ def test_a_batch_of_stream_entries_is_acknowledged_and_deleted_at_once(monkeypat
     store("XREADGROUP GROUP group me STREAMS x >")
     assert [store(line, *ids, *ids) for line in ("XACK x group", "XDEL x")] == [100, 100]
     assert len(accesses) <= 40
-
-
-@pytest.mark.parametrize("size", SIZES)
-def test_a_batch_misses_all_its_pages_at_once(size):
-    store, attempts = filled(size, is_cold=True), 0
-    while attempts := attempts + 1:
-        try:
-            assert store("HMGET h", *names(range(300))) == [b"v"] * 300
-            break
-        except MissingPagesError as missing:
-            for page_id in (missing.ids[0], *missing.others):
-                store.stored.cache.load(page_id, store.stored.pages[page_id])
-    assert attempts <= 5
-
-
-@pytest.mark.parametrize("size", SIZES)
-def test_a_checkpoint_unpacks_no_leaf_for_a_few_changes(size, monkeypatch):
-    store = filled(size)
-    store("HSET h", *(word for name in names(range(0, size, 100)) for word in (name, b"w")))
-    unpackings = count_calls(monkeypatch, PackedColumn, "__iter__")
-    store.stored.checkpoint()
-    assert not unpackings
-    assert store("HMGET h 000100 000101") == [b"w", b"v"]
 
 
 @pytest.mark.parametrize("size", SIZES)
@@ -200,7 +152,7 @@ def test_inserts_at_one_place_move_few_elements(size):
     "seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 4))]
 )
 def test_lists_with_gaps_keep_their_order(seed):
-    rng, store = random.Random(seed), Paged(500)
+    rng, store = random.Random(seed), Store()
     model = names(range(150))
     store("RPUSH l", *model)
     for name in names(range(150, 300)):
@@ -213,7 +165,7 @@ def test_lists_with_gaps_keep_their_order(seed):
             store("LINSERT l", b"AFTER" if is_after else b"BEFORE", pivot, name)
             model.insert(model.index(pivot) + is_after, name)
         if rng.random() < 0.1:
-            store.stored.checkpoint()
+            store.rows.table.copy()  # packs the leaves
         at = rng.randrange(len(model))
         assert store(f"LRANGE l {at} {at + 3}") == model[at : at + 4]
         assert store("LPOS l", model[at], b"RANK", rng.choice([b"1", b"-1"])) == at
@@ -223,8 +175,8 @@ def test_lists_with_gaps_keep_their_order(seed):
 @pytest.mark.parametrize(
     "seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 4))]
 )
-def test_offsets_count_unsaved_changes_and_long_names(seed):
-    rng, store, model = random.Random(seed), Paged(4000 if seed % 2 else 700), []
+def test_offsets_count_long_names(seed):
+    rng, store, model = random.Random(seed), Store(), []
     for number in range(300):
         beginning = rng.choice([b"", b"", b"a" * SHORT_BYTES, b"b" * (SHORT_BYTES - 3)])
         score, name = rng.randrange(-1, 2), beginning + b"%d" % number
@@ -233,27 +185,13 @@ def test_offsets_count_unsaved_changes_and_long_names(seed):
         if rng.random() < 0.2:
             store("ZREM z", model.pop(rng.randrange(len(model)))[1])
         if rng.random() < 0.03:
-            store.stored.checkpoint()
+            store.rows.table.copy()  # packs the leaves
         if number % 5 == 4:
             at, members = rng.randrange(len(model) + 3), [name for _, name in model]
             assert store(f"ZRANGEBYSCORE z -1 1 LIMIT {at} 5") == members[at : at + 5]
             assert store(f"ZREVRANGEBYSCORE z 1 -1 LIMIT {at} 5") == members[::-1][at : at + 5]
             assert store(f"ZREVRANGE z {at} {at + 4}") == members[::-1][at : at + 5]
             assert store("ZRANK z", members[at % len(members)]) == at % len(members)
-
-
-def test_a_spliced_leaf_has_the_stored_format():
-    cache, ids = PageCache(), iter(range(1, 99))
-
-    def rewrite(root, changes):
-        return TreeRewrite(cache, root, changes, lambda _: 1000, lambda _: b"%d" % next(ids))
-
-    rows = {name: name.lstrip(b"0") for name in names(range(80))}
-    changes = {b"0": b"new", b"000001": None, b"000002": b"", b"0000025": None}
-    (leaf, _) = rewrite(rewrite(b"", rows).root, changes).written.values()
-    keys = unpacked(leaf, 1)[: len(unpacked(leaf, 1)) // 2]
-    assert keys[:4] == [b"0", b"000000", b"000002", b"000003"]
-    assert leaf == b"\0" + packed([*keys, *((rows | changes)[key] for key in keys)])
 
 
 def test_a_large_value_ends_only_its_own_piece_of_an_answer():

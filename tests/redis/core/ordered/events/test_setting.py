@@ -5,11 +5,10 @@ import random
 import pytest
 
 from cluster.core.reserved_keys import EVENT_LETTERS
-from cluster.core.types import NODE_ID_CHARS_MAX
 from cluster.redis.core.event_setting import is_on, setting_of, text_of
 from cluster.redis.core.ordered.chunking import PartJoiner, parts_of
 from cluster.redis.core.ordered.head import Head, HeadEvents, head_of
-from cluster.redis.core.ordered.packing import unpacked, unpacked_numbers
+from cluster.redis.core.ordered.packing import unpacked
 from cluster.redis.core.ordered.transactions import EventsCommitted, KeyEvent, Relayed, WakePops
 
 
@@ -34,16 +33,14 @@ def test_an_unknown_letter_is_refused():
         setting_of("KEa")
 
 
-def test_a_head_keeps_setting_and_mark_where_release_0_4_0_ignores_them():
+def test_a_head_keeps_setting_and_mark():
     rng = random.Random(0)
     some = [setting_of("".join(rng.sample(EVENT_LETTERS, rng.randrange(16)))) for _ in range(99)]
     for setting in None, setting_of(""), *some:
         events = HeadEvents(setting, rng.getrandbits(40))
-        head = Head("n1", keep_until_ms=7, numbers={"n2": 3}, forgotten=8, events=events)
+        head = Head(numbers={"n2": 3}, forgotten=8, events=events)
         assert head_of(head.written()) == head
-        _, fixed, _, _, _ = unpacked(head.written(), NODE_ID_CHARS_MAX + 1)
-        assert unpacked_numbers(fixed) == [7, 8]
-    assert head_of(Head("n1", numbers={"n2": 3}).written()).events is None
+    assert head_of(Head(numbers={"n2": 3}).written()).events is None
 
 
 def test_events_travel_behind_what_earlier_releases_take_for_no_pops_to_wake():
