@@ -128,15 +128,19 @@ class RowTable:
                 self._remove(at)
             elif count > LEAF_ROWS or (sizes[at] > LEAF_BYTES and count > 1):
                 self._split(at)
+                self._close_oldest()
         return replaced
 
     def _opened(self, at: int) -> dict[bytes, bytes]:
         leaf = self._leaves[at]
         rows = msgpack.unpackb(leaf) if isinstance(leaf, bytes) else leaf.copy()
         self._leaves[at] = self._open[self._bounds[at]] = rows
+        self._close_oldest()
+        return rows
+
+    def _close_oldest(self) -> None:
         while len(self._open) > OPEN_MAX:
             self._close(next(iter(self._open)))
-        return rows
 
     def _close(self, bound: bytes) -> None:
         rows, at = self._open.pop(bound), bisect_left(self._bounds, bound)
@@ -155,8 +159,6 @@ class RowTable:
         for each in (at + 1, at):
             if self._sizes[each] > LEAF_BYTES and self._counts[each] > 1:
                 self._split(each)
-        if len(self._open) > OPEN_MAX:
-            self._close(self._bounds[at])
 
     def _insert(
         self, at: int, bound: bytes, leaf: bytes | dict[bytes, bytes], count: int, size_bytes: int
