@@ -21,11 +21,11 @@ TAKE = [b"getdel", b"k"]
 
 @pytest.fixture
 def world(monkeypatch):
-    """n1 leads, and `k` has a large value."""
+    """n1 leads, n2 is no owner, and `k` has a large value."""
     limits = attrs.evolve(hostile.LIMITS, value_max=1 << 16, slice_steps=1000)
     monkeypatch.setattr(hostile, "LIMITS", limits)
     monkeypatch.setattr(ahead, "WAIT_S", 0.25)  # messages take up to 10 ms here
-    world = calm()
+    world = calm(names=("n1", "n2", "n3", "n4"), owners=("n1", "n3", "n4"))
     answers_to(world, "n1", [b"set", b"k", VALUE])
     return world
 
@@ -97,7 +97,7 @@ def test_the_answer_of_a_leader_that_never_commits_reaches_no_client(world, is_l
     answers_to(world, "n3", [b"set", b"k", other])
     world.still_until["n2"] = 0
     # The events that were put off while n2 stood still are due now.
-    world.events = [(min(at, world.now), *rest) for at, *rest in world.events]
+    world.events = sorted((min(at, world.now), *rest) for at, *rest in world.events)
     held = world.counts.answers_held
     if is_late:
         while world.counts.answers_held == held:

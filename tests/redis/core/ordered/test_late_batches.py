@@ -1,8 +1,11 @@
 """Batches that arrive late, come again, or share a commit with a long transaction."""
 
+from math import inf
+
 import attrs
 import pytest
 
+from cluster.core.reserved_keys import DATABASES
 from cluster.redis.core.ordered import transactions
 from cluster.redis.core.ordered.chunking import parts_of
 from cluster.redis.core.ordered.leading.leader import DatabaseLeader
@@ -21,10 +24,21 @@ from tests.redis.core.ordered import test_hostile_store as hostile
 GET, INCR = [b"get", b"n"], [b"incr", b"n"]
 
 
+class CalmWorld(hostile.World):
+    """A world in which nothing fails, and no leader hands over, by itself."""
+
+    def __init__(self, **options):
+        super().__init__(0, **options)
+        self.is_hostile = False
+
+    def restart(self, name):
+        super().restart(name)
+        self.nodes[name]._shared.hand_over_at.update(dict.fromkeys(DATABASES, inf))
+
+
 def calm(**options):
-    """A world in which n1 leads, and nothing fails by itself."""
-    world = hostile.World(0, **options)
-    world.is_hostile = False
+    """A calm world in which n1 leads."""
+    world = CalmWorld(**options)
     for name in world.nodes:
         answers_to(world, name, GET)
     return world
@@ -55,9 +69,16 @@ def send_as_0_2_0(world, leader, number, *commands):
     world.run_for(0.5)
 
 
-def let_n3_lead(world):
-    world.at(world.nodes["n3"], lambda: world.nodes["n3"].sender(16).route.lead_instead("n1"))
+def hand_over(world, leader, successor):
+    sender = world.nodes[leader].sender(16)
+    sender.leader._successor = successor
+    world.at(world.nodes[leader], sender._scheduler.nudge)
     world.run_for(0.5)
+    assert world.nodes[successor].sender(16).leader
+
+
+def let_n3_lead(world):
+    hand_over(world, "n1", "n3")
     assert world.counts.takeovers == 2
 
 

@@ -1,5 +1,7 @@
 """Large answers, short strings and takeovers cause no needless wait or refusal."""
 
+from heapq import heappush
+
 import pytest
 
 from cluster.redis.core.commands.table import COMMANDS
@@ -11,7 +13,7 @@ from cluster.redis.core.ordered.sending.deadlines import RESEND_BYTES_S
 from cluster.redis.core.ordered.transactions import Ending
 from tests.redis.core.ordered import test_hostile_store as hostile
 from tests.redis.core.ordered.commands.run import Store
-from tests.redis.core.ordered.test_late_batches import GET, answers_to, calm, let_n3_lead
+from tests.redis.core.ordered.test_late_batches import GET, answers_to, calm, hand_over, let_n3_lead
 
 LIMITS = OrderedLimits(value_max=1 << 20, timeout_s=2.0)
 TASK = b"t" * 5000
@@ -35,7 +37,7 @@ def world(monkeypatch, full):
     def later(function, *arguments):
         ends = arguments[:2] if function == world.deliver else ()
         delay_s = max([0.001, *(world.slow.get(each, 0) for each in ends)])
-        world.events.append((world.now + delay_s, next(world.order), function, arguments))
+        heappush(world.events, (world.now + delay_s, next(world.order), function, arguments))
 
     world.later = later
     answers_to(world, "n1", [b"set", b"k", TASK])
@@ -105,7 +107,7 @@ def test_an_answer_crosses_a_slow_link_once(world):
         if function == world.deliver and arguments[:2] == ("n1", "n2"):
             sizes.append(len(arguments[2].data))
             free_at = max(free_at, world.now) + sizes[-1] / (2 * RESEND_BYTES_S)
-            world.events.append((free_at, next(world.order), function, arguments))
+            heappush(world.events, (free_at, next(world.order), function, arguments))
         else:
             real(function, *arguments)
 
@@ -128,6 +130,6 @@ def test_a_node_that_leads_again_asks_whether_the_owners_are_still_full(world, f
     if not stays_full:
         full.clear()
     world.run_for(5)
-    world.at(world.nodes["n1"], lambda: world.nodes["n1"].sender(16).route.lead_instead("n3"))
+    hand_over(world, "n3", "n1")
     assert is_push_refused() == stays_full
     assert world.counts.takeovers == 3

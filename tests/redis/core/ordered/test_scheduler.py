@@ -12,9 +12,11 @@ import pytest
 from cluster.redis.core.event_setting import setting_of
 from cluster.redis.core.ordered.budget import LARGE_WORK_BYTES, BudgetAccess
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
+from cluster.redis.core.ordered.sending.pending import PendingTransaction
 from cluster.redis.core.ordered.storing import StoreFailedError
 from cluster.redis.core.ordered.transactions import Ending, Transaction, TransactionKind
 from tests.redis.core.ordered import test_hostile_store as hostile
+from tests.redis.core.ordered.test_late_batches import CalmWorld
 
 DATABASES = (16, 17, 18)
 LARGE = bytes(LARGE_WORK_BYTES)
@@ -30,8 +32,7 @@ def large_values(monkeypatch):
 
 def calm(**options):
     """A world in which n1 leads all databases, and nothing fails by itself."""
-    world = hostile.World(0, **options)
-    world.is_hostile = False
+    world = CalmWorld(**options)
     for database in DATABASES:
         world.submit("n1", [b"get", b"n"], database=database)
     world.run_for(0.5)
@@ -56,6 +57,7 @@ def test_a_request_wakes_only_the_flows_of_its_database(monkeypatch):
         return real(scheduler)
 
     world, woken = calm(), set()
+    world.run_for(1)  # the other databases finish their upkeep
     monkeypatch.setattr(FlowScheduler, "wake_sleeping", wake_sleeping)
     monkeypatch.setattr(hostile, "run_and_check", lambda node: node.run())
     write = world.submit("n1", [b"incr", b"n"], database=17)
@@ -111,7 +113,8 @@ def disturb(world, number):
             for each in DATABASES:
                 world.submit(name, [b"set", b"k", LARGE], database=each)
         case "head":
-            world.submit_transaction(name, Transaction((), TransactionKind.READ_HEAD), database)
+            read = PendingTransaction(Transaction((), TransactionKind.READ_HEAD), [].append)
+            world.at(node, lambda: node.sender(database).submit(read))
         case "report":
             report_queues(world, name)
         case "down":

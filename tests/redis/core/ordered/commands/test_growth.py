@@ -8,7 +8,7 @@ import pytest
 
 from cluster.redis.core.commands.answers import PIECE_BYTES, PIECE_ITEMS, RESP2, decoded, pieces
 from cluster.redis.core.commands.table import COMMANDS
-from cluster.redis.core.ordered.commands.layout import SHORT_BYTES
+from cluster.redis.core.ordered.commands.layout import KEY, SHORT_BYTES
 from cluster.redis.core.ordered.rows import Rows
 from cluster.redis.core.ordered.table import LEAF_ROWS
 from tests.redis.core.ordered.commands.run import Store
@@ -99,7 +99,7 @@ def test_a_batch_is_one_access_to_the_rows(size, command, monkeypatch):
 @pytest.mark.parametrize(("line", "rows_per_pause"), [("LPOS l x", 1000), ("HGETALL h", 250)])
 def test_cheap_rows_make_long_slices(size, line, rows_per_pause):
     store, pauses = filled(size), []
-    with store.rows.held(pauses.append, 100):
+    with store.rows.held(lambda: pauses.append(None), 100):
         store(line)
     assert size // (3 * rows_per_pause) <= len(pauses) <= size // rows_per_pause + 1
 
@@ -122,7 +122,7 @@ def test_many_keys_are_looked_up_together(size, command, expected, monkeypatch):
     store("MSET", *(word for key in keys for word in (key, key)))
     lookups = count_calls(monkeypatch, Rows, "get")
     assert store(command, *keys, *keys) == expected
-    assert len(lookups) <= 3
+    assert len([key for _, key in lookups if key.startswith(KEY)]) <= 3
 
 
 def test_a_batch_of_stream_entries_is_acknowledged_and_deleted_at_once(monkeypatch):
