@@ -80,7 +80,9 @@ _ALONE: Final = packed_numbers((1,))
 
 
 def batch_of(part: OrderedPart) -> int:
-    """The chain of the batch that the first part of a message is about; else 0."""
+    """The chain of the batch or log request that the first part of a message is about; else 0."""
+    if part.data.startswith(log_messages.MARK):
+        return 0 if part.index else log_messages.request_in(part.data)
     start = SIZE_BYTES * (int.from_bytes(part.data[:SIZE_BYTES]) + 1)
     tag, number, *_ = [*unpacked_numbers(part.data[start : start + _NUMBERED_BYTES]), 0, 0]
     return number if not part.index and tag in (_BATCH, _COMMITTED, _UNDER_WAY) else 0

@@ -270,6 +270,7 @@ class DatabaseLeader:
         self._under_way, self._waiting = self._waiting, {}
         outcomes = dict[NodeId, list[TransactionOutcome]]()
         began = self._began = self._trace_start(is_first=is_first)
+        term.replication.traced = [each.number for each in self._under_way.values()]
         for node, batch in self._under_way.items():
             outcomes[node] = yield from term.execute(node, batch)
             if batch.transactions:
@@ -281,6 +282,7 @@ class DatabaseLeader:
         term.postpone_upkeep_if_stalled(began)
         yield from term.commit(has_answers=self._needs_check(term, outcomes))
         term.postpone_upkeep_if_stalled(began)
+        term.replication.traced = ()
         for batch in self._shared.tracer.end(self._flow):
             for trace in batch.traces:
                 self._host.emit_commit(trace, began)

@@ -1,17 +1,19 @@
 """The messages between the owners of a database. Each is a msgpack array: a tag and its fields."""
 
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import islice
 from operator import attrgetter
 from typing import Any, Final, NamedTuple, TypeAlias, get_args
 
 import attrs
 import msgpack
 
-from cluster.core.types import NodeId
+from cluster.core.types import NodeId, hash_of
 from cluster.redis.core.ordered.log.entries import START, Entry, Position
 
 MARK: Final = b"\xff"
 """Precedes the array. No other message about ordered databases begins with it."""
+_NUMBERED_BYTES: Final = 40
 
 
 def _position(pair: Sequence[int]) -> Position:
@@ -162,6 +164,23 @@ def message_in(data: bytes) -> LogMessage:
     tag, *fields = msgpack.unpackb(memoryview(data)[len(MARK) :], use_list=False)
     message: LogMessage = _CLASSES[tag](*fields[: _FIELD_COUNTS[tag]])
     return message
+
+
+def request_id(term: int, number: int) -> int:
+    """Return the id that a leader's request and its answer have in traces."""
+    return hash_of(b"%d %d" % (term, number))
+
+
+def request_in(data: bytes) -> int:
+    """Return the `request_id` of a `LogAppend` or `LogStatus` that begins like this; else 0."""
+    fields = msgpack.Unpacker()
+    fields.feed(data[len(MARK) : _NUMBERED_BYTES])
+    try:
+        fields.read_array_header()
+        tag, term, _, number = islice(fields, 4)
+        return request_id(term, number) if _CLASSES[tag] in (LogAppend, LogStatus) else 0
+    except ValueError, TypeError, IndexError, msgpack.OutOfData:  # it is short or damaged
+        return 0
 
 
 def pieces_of(entries: Iterable[Entry]) -> Iterator[EntryPiece]:

@@ -17,6 +17,7 @@ from cluster.redis.core.ordered.log.messages import (
     LogCopy,
     LogStatus,
     LogSurveyed,
+    request_id,
 )
 from cluster.redis.core.ordered.log.owners import has_majority
 from cluster.redis.core.ordered.log.stored import StoredLog
@@ -84,6 +85,8 @@ class Replica:
         self._retry_at = inf
         """When a node that was too small for the database tries again."""
         self._saved = START
+        self.accepted_at = inf
+        """When the disk was last given an entry."""
         self._disk: Final = host.open_disk and host.open_disk(database, log, self._on_disk)
         scheduler.start(self._maintain())
         scheduler.start(self._drop_if_not_owned())
@@ -149,6 +152,7 @@ class Replica:
     def accept(self, entry: Entry) -> None:
         """Add an entry to the log if it fits there, and save it."""
         if self.log.accept(entry) and self._disk:
+            self.accepted_at = self._host.clock()
             self._disk.append(entry)
 
     def install(self, image: Image) -> None:
@@ -286,6 +290,10 @@ class Replica:
         if self.leader == self._host.node:
             self.on_change()
         elif self.leader:
+            if saved == self.log.last and self._host.node in self.members:
+                self._host.record_wait(
+                    0, "disk", self.accepted_at, request_id(self.promised, self._number)
+                )
             self._report()
 
     def _maintain(self) -> Flow[None]:

@@ -40,7 +40,13 @@ from cluster.redis.core.ordered.log.follower import (
     Follower,
     OutgoingCopy,
 )
-from cluster.redis.core.ordered.log.messages import EntryPiece, LogAppend, LogCopy, LogStatus
+from cluster.redis.core.ordered.log.messages import (
+    EntryPiece,
+    LogAppend,
+    LogCopy,
+    LogStatus,
+    request_id,
+)
 from cluster.redis.core.ordered.log.owners import has_majority, majority_among
 from cluster.redis.core.ordered.log.register import Registration
 from cluster.redis.core.ordered.log.replica import Replica
@@ -109,7 +115,9 @@ class Replication:
         self._shared = 0
         self._wakes_at = inf
         self._flows: Final = [self._timers.start(self._keep_times())]
-        replica.on_change = scheduler.nudge
+        self.traced: Sequence[int] = ()
+        """The batches that the present commit answers."""
+        replica.on_change = self._on_own_change
         self.on_ring_changed()
 
     def end(self) -> None:
@@ -343,11 +351,18 @@ class Replication:
         if before and (before.received != status.received and status.received[1]):
             self._extend(0)
         if node in self._urgent:
+            self._trace("answer", "ok" if status.saved == status.last else "saving", follower)
             self._scheduler.nudge()
         self._shared = min(
             [x.status.saved.index if x.status else 0 for x in self.followers.values()]
         )
         self._plan_after_answer(follower, status)
+
+    def _on_own_change(self) -> None:
+        if self._replica.saved == self._log.last:
+            for batch in self.traced:
+                self._host.record_wait(batch, "disk", self._replica.accepted_at)
+        self._scheduler.nudge()
 
     def _extend(self, unsaved_bytes: int) -> None:
         until = self._scheduler.now + self._host.limits.timeout_s + unsaved_bytes / DISK_BYTES_S
@@ -431,6 +446,13 @@ class Replication:
             members if self._lives else (), self._owners.epoch, pieces,
         )  # fmt: skip
         self._host.outbox.send(follower.node, self._replica.database, append)
+        if follower.node in self._urgent:
+            self._trace("attempt", "LogAppend", follower)
+
+    def _trace(self, kind: str, name: str, follower: Follower) -> None:
+        request = request_id(self.term, follower.number)
+        for batch in self.traced:
+            self._host.record(kind, name, batch, request, follower.node, 0.0)
 
     def _send_copy(self, follower: Follower, status: LogStatus) -> bool:
         """Send the next part of a copy, or the last one again. False: an image is made first."""

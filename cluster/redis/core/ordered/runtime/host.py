@@ -145,7 +145,7 @@ class OrderedHost:
             noted[database] = size_bytes
             self.memory.note_use(sum(noted.values()))
 
-    def record_wait(self, chain: int, what: str, since: float) -> None:
-        """Trace the end of a wait."""
-        if chain and (took_s := self.clock() - since) >= WAIT_MIN_S:
-            self.record("wait", what, chain, 0, "", took_s)
+    def record_wait(self, chain: int, what: str, since: float, request: int = 0) -> None:
+        """Trace the end of a wait of a chain, or of another node's request."""
+        if (chain or request) and (took_s := self.clock() - since) >= WAIT_MIN_S:
+            self.record("wait", what, chain, request, "", took_s)

@@ -4,7 +4,6 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from cluster.core.messages.operations import Atomic, Read, Write, chain_of
-from cluster.core.types import Level
 from cluster.redis.core.ordered.runtime.flows import Flow, FlowRequest, answer_in
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.transactions import TransactionBatch
@@ -43,7 +42,5 @@ class CommitTracer:
 
 
 def _name_of(request: FlowRequest) -> str:
-    """The type of a request in traces."""
-    if getattr(request, "level", None) is Level.LINEARIZABLE:
-        return "Commit"
-    return "LoadPages" if type(request) is Read else "SavePages"
+    """The type of a request in traces. A commit writes the register to name other members."""
+    return "WriteRegister" if type(request) is Atomic else "ReadRegister"
