@@ -63,6 +63,7 @@ class Follower:
         status: its last answer; None until there is one, and while it cannot be reached.
         number: of the last request.
         needed: the present round counts only answers from this number on.
+        traced: the number under which traces show its part in that round.
         sent_at: when the request under way has left; None: none is under way.
         due_at: when the next request or repeat leaves.
         delay_s: the last round trip.
@@ -77,6 +78,7 @@ class Follower:
     status: LogStatus | None = None
     number: int = 0
     needed: int = 0
+    traced: int = 0
     sent_at: float | None = None
     due_at: float = -inf
     delay_s: float = 0.0

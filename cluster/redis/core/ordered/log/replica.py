@@ -85,8 +85,8 @@ class Replica:
         self._retry_at = inf
         """When a node that was too small for the database tries again."""
         self._saved = START
-        self.accepted_at = inf
-        """When the disk was last given an entry."""
+        self.accepted_at, self._accepted_in = inf, 0
+        """When the disk was last given an entry, and the number of the request that brought it."""
         self._disk: Final = host.open_disk and host.open_disk(database, log, self._on_disk)
         scheduler.start(self._maintain())
         scheduler.start(self._drop_if_not_owned())
@@ -152,7 +152,7 @@ class Replica:
     def accept(self, entry: Entry) -> None:
         """Add an entry to the log if it fits there, and save it."""
         if self.log.accept(entry) and self._disk:
-            self.accepted_at = self._host.clock()
+            self.accepted_at, self._accepted_in = self._host.clock(), self._number
             self._disk.append(entry)
 
     def install(self, image: Image) -> None:
@@ -292,7 +292,7 @@ class Replica:
         elif self.leader:
             if saved == self.log.last and self._host.node in self.members:
                 self._host.record_wait(
-                    0, "disk", self.accepted_at, request_id(self.promised, self._number)
+                    0, "disk", self.accepted_at, request_id(self.promised, self._accepted_in)
                 )
             self._report()
 

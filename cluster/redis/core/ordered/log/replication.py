@@ -351,7 +351,8 @@ class Replication:
         if before and (before.received != status.received and status.received[1]):
             self._extend(0)
         if node in self._urgent:
-            self._trace("answer", "ok" if status.saved == status.last else "saving", follower)
+            if status.saved == status.last:
+                self._trace("answer", "ok", follower)
             self._scheduler.nudge()
         self._shared = min(
             [x.status.saved.index if x.status else 0 for x in self.followers.values()]
@@ -446,11 +447,14 @@ class Replication:
             members if self._lives else (), self._owners.epoch, pieces,
         )  # fmt: skip
         self._host.outbox.send(follower.node, self._replica.database, append)
-        if follower.node in self._urgent:
+        # A further request that only polls the owner's disk is not traced.
+        is_poll = not pieces and follower.needed <= follower.traced < follower.number
+        if follower.node in self._urgent and not is_poll:
+            follower.traced = follower.number
             self._trace("attempt", "LogAppend", follower)
 
     def _trace(self, kind: str, name: str, follower: Follower) -> None:
-        request = request_id(self.term, follower.number)
+        request = request_id(self.term, follower.traced)
         for batch in self.traced:
             self._host.record(kind, name, batch, request, follower.node, 0.0)
 
