@@ -131,7 +131,10 @@ async def test_a_database_that_does_not_fit_an_undersized_owner():
             assert await ask(link, "SET", number, "v" * 50_000) == "OK"
         await trio.sleep(1)
         found = await finding(cluster)
-        assert (found["word"], found["headline"]) == ("WRONG", "Ordered databases do not fit node n3")
+        assert (found["word"], found["headline"]) == (
+            "WRONG",
+            "Ordered databases do not fit node n3",
+        )
         assert re.match(r"n3 needs 2(\.\d)? MiB for them, and has room for 1", found["seen"])
         assert (await cluster.ask("n3", "status"))["memory_bytes"] < 1_700_000, "one message more"
         assert not (await cluster.ask("n1", "status"))["safe_to_restart"]

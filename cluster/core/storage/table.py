@@ -290,6 +290,11 @@ class RecordTable:
         """The part of `held_bytes` that markers take."""
         return max(0, self.marker_bytes - self.uncounted_bytes_max)
 
+    def count_rows(self, size_bytes: int) -> bool:
+        """Set `row_bytes`, and return whether it has changed."""
+        before, self.row_bytes = self.row_bytes, size_bytes
+        return size_bytes != before
+
     def growth(self, keys: Sequence[bytes], records: Sequence[bytes]) -> int:
         """Return how much `held_bytes` would grow if these records were merged.
 

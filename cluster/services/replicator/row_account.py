@@ -31,8 +31,7 @@ class RowAccount:
 
     def note_use(self, size_bytes: int) -> None:
         """Set the size of the rows, and let the replicator evict values if necessary."""
-        if size_bytes != self._replicas.table.row_bytes:
-            self._replicas.table.row_bytes = size_bytes
+        if self._replicas.table.count_rows(size_bytes):
             self._replicator.tell(CheckMemory())  # a full mailbox wakes it anyway
 
     def is_full(self) -> bool:

@@ -5,7 +5,7 @@ import itertools
 import trio
 
 from cluster.core.messages.operations import Atomic, AtomicKind, FailureCode, Read, Refused, Write
-from cluster.core.reserved_keys import PREFIX, ROOM_PREFIX
+from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage import record as rec
 from cluster.core.storage.integers import integer_of_body
 from cluster.core.types import Level
@@ -73,9 +73,6 @@ class ReservedSession:
             Atomic, Level.LINEARIZABLE, [COUNTER], AtomicKind.INCREMENT, [one], []
         )
         return None if failure_of(reply) else integer_of_body(rec.body_of(reply.records[0]))
-
-    async def ask_for_room(self):
-        return await self.write([ROOM_PREFIX + b"test"], ttl_ms=1)
 
     async def own(self, key):
         return await self._replicator.ask(GetRecord(key), timeout_s=TIMEOUT_S)

@@ -11,7 +11,7 @@ import trio
 from actors.testing import virtual
 from cluster.core.messages.operations import FailureCode, Read
 from cluster.core.replicator.eviction.evictor import Evictor
-from cluster.core.reserved_keys import PREFIX, ROOM_PREFIX
+from cluster.core.reserved_keys import PREFIX
 from cluster.core.types import Level
 from cluster.errors import InvalidValue, StoreFull
 from cluster.services.messages.replicator import FindLargeKeys, ScanKeys
@@ -92,7 +92,6 @@ async def test_they_share_no_request_with_other_keys():
     async with memory_cluster(1) as cluster:
         session = ReservedSession(cluster, "n1")
         assert await session.write([b"a", PAGES[0]]) is FailureCode.INVALID
-        assert await session.write([PAGES[0], ROOM_PREFIX]) is FailureCode.INVALID
 
 
 # ---------------------------------------------------------------------- memory
@@ -108,67 +107,33 @@ def held_bytes(cluster, name):
 
 
 async def fill(session):
-    """Write pages until there is no room; returns their keys."""
-    written = []
-    for number in range(2 * LIMIT // len(PAGE)):
-        assert is_written(await session.write([page(number)], PAGE))
-        written.append(page(number))
-        began = trio.current_time()
-        if (code := await session.ask_for_room()) is not None:
-            assert code is FailureCode.FULL
-            assert trio.current_time() - began < 0.1
-            return written
+    """Write more pages than fit; returns their keys."""
+    written = [page(number) for number in range(LIMIT // len(PAGE) + 10)]
+    for key in written:
+        assert is_written(await session.write([key], PAGE))
         await trio.sleep(0.1)
-    raise AssertionError("there is always room")
+    return written
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("eviction", ["lfu", "none"])
-@pytest.mark.parametrize("full", [NAMES, ("n3",)], ids=["all", "another owner"])
 @virtual(horizon_s=300)
-async def test_a_full_owner_refuses_room_keys_and_takes_pages(eviction, full):
-    async with empty_cluster() as cluster:
-        for name in NAMES:
-            options = {
-                "memory_max_bytes": LIMIT * (1 if name in full else 2),
-                "eviction": eviction,
-            }
-            await cluster.start(name, seeds=NAMES, bootstrap_expect=3, **options, **SMALL)
-        await cluster.serving()
-        await cluster.wait_reachable("n1", *NAMES)
-        if "n1" not in full:
-            cluster.network.faults.delay("n3", "n1", 0.02, 0.02)
+async def test_a_full_owner_takes_pages_and_registers(eviction):
+    async with memory_cluster(memory_max_bytes=LIMIT, eviction=eviction, **SMALL) as cluster:
         values = {f"key-{number}": "." * 1000 for number in range(100)}
         session = ReservedSession(cluster, "n1")
         async with cluster.client() as cache:
             await cache.set_many(values)
             written = await fill(session)
-            assert LIMIT < held_bytes(cluster, "n3") < 1.11 * LIMIT
+            assert held_bytes(cluster, "n3") > 1.1 * LIMIT
             left = len(await cache.get_many(values))
             assert left == 100 if eviction == "none" else left < 15
-            more = [page(-number) for number in range(1, 50)]
-            assert is_written(await session.write(more, PAGE))
             assert await session.count() == 1
-            await trio.sleep(30)
-            assert await session.ask_for_room() is FailureCode.FULL
-            if full == NAMES:
-                with pytest.raises(StoreFull):
-                    await cache.set("more", "." * 1000)
+            with pytest.raises(StoreFull):
+                await cache.set("more", "." * 1000)
         for name in NAMES:
             own = ReservedSession(cluster, name).own
-            assert all([await own(key) for key in (COUNTER, *written, *more)])
-        assert is_written(await session.write(written + more, b"", ttl_ms=1))
-        assert await session.ask_for_room() is None, "there is room again"
-
-
-@pytest.mark.slow
-@virtual(horizon_s=100)
-async def test_a_silent_owner_holds_up_no_room_key_for_long():
-    async with memory_cluster(memory_max_bytes=LIMIT, **SMALL) as cluster:
-        cluster.network.faults.delay("n3", "n1", 2.0, 2.0)
-        began = trio.current_time()
-        assert await ReservedSession(cluster, "n1").ask_for_room() is None, "there is room"
-        assert trio.current_time() - began < 0.5
+            assert all([await own(key) for key in (COUNTER, *written)])
 
 
 @pytest.mark.slow

@@ -11,9 +11,8 @@ from cluster.assembly import ordered_actor
 from cluster.core.reserved_keys import DATABASES
 from cluster.core.storage.memory.sizing import MIB
 from cluster.core.telemetry.history import total_of
-from cluster.redis.core.ordered import storing
 from cluster.redis.core.ordered.runtime.limits import OrderedLimits
-from cluster.redis.core.ordered.tree import TreePage
+from tests.cluster.ring.test_ordered_rows import restart
 from tests.redis.port.ordered.kit import ask, counted, ordered
 
 pytestmark = pytest.mark.slow
@@ -25,16 +24,11 @@ def metric(cluster, name, node="n1"):
     return total_of(cluster[node].node.registry, name)
 
 
-def holders_of_values():
-    """Return the types of the objects that hold a copy of `VALUE`, except for cached pages."""
-
-    def is_copy(each):
-        return type(each) is bytes and len(each) >= len(VALUE) and each.count(b"v") >= len(VALUE)
-
-    objects = gc.get_objects()
-    cached = {id(each.values) for each in objects if type(each) is TreePage}
-    others = (each for each in objects if id(each) not in cached)
-    return [type(each) for each in others if any(map(is_copy, gc.get_referents(each)))]
+def copies_of_value():
+    """Count the distinct byte strings that contain `VALUE`."""
+    referents = (each for holder in gc.get_objects() for each in gc.get_referents(holder))
+    large = {id(x): x for x in referents if type(x) is bytes and len(x) >= len(VALUE)}
+    return sum(each.count(b"v") >= len(VALUE) for each in large.values())
 
 
 async def for_each(links, work):
@@ -61,31 +55,37 @@ async def test_all_databases_together_keep_to_the_limit(command, most_mib):
 
 
 @virtual()
-async def test_the_pages_of_all_databases_count_and_keep_to_their_part():
-    async def write_and_read(link):
-        for number in range(8):
-            assert await ask(link, "SET", f"key{number}", VALUE[:200_000]) == "OK"
-        assert len(await ask(link, "GET", "key0")) == 200_000
-
-    async with ordered(1, client_memory_max_bytes=16 * MIB) as (cluster, connect):
-        await for_each([await connect("n1", each) for each in DATABASES[:4]], write_and_read)
-        await trio.sleep(12)
-        assert MIB < metric(cluster, "client_memory_bytes") <= 2 * MIB
+async def test_rows_evict_cached_values_and_fill_all_owners_until_they_are_deleted():
+    element, limit = VALUE[:20_000], 2 * MIB
+    async with ordered(3, memory_max_bytes=limit, value_max_bytes=50_000) as (cluster, connect):
+        link, values = await connect("n1"), {f"key{number}": element for number in range(80)}
+        async with cluster.client() as cache:
+            await cache.set_many(values)
+            while "OOM" not in str(await ask(link, "RPUSH", "queue", element)):
+                await trio.sleep(0.02)
+            await trio.sleep(3)
+            assert len(await cache.get_many(values)) < 5
+        for node in cluster.names:
+            assert 0.95 * limit < metric(cluster, "ordered_row_bytes", node) < 1.1 * limit
+        findings = (await cluster.ask("n1", "overview"))["findings"]
+        (memory,) = [each for each in findings if "memory for all" in each["check"]]
+        assert (memory["word"], "of it for ordered databases" in memory["seen"]) == ("WRONG", True)
+        assert "each owner holds a database whole" in memory["advice"]
+        assert await ask(link, "LTRIM", "queue", "0", "9") == "OK"
+        await trio.sleep(3)
+        assert await ask(link, "RPUSH", "queue", element) == 11
 
 
 @virtual()
-async def test_an_idle_database_gives_up_pages_when_records_take_the_budget():
-    async with ordered(1, memory_max_bytes=64 * MIB) as (cluster, connect):
+async def test_one_full_follower_stops_the_growth():
+    options = {"value_max_bytes": 50_000, "eviction": "none"}
+    async with ordered(3, memory_max_bytes=3 * MIB, **options) as (cluster, connect):
+        await restart(cluster, "n3", memory_max_bytes=2 * MIB, **options)
+        await cluster.serving()
         link = await connect("n1")
-        for number in range(18):
-            await ask(link, "SET", f"key{number}", VALUE)
-        assert metric(cluster, "client_memory_bytes") > 15 * MIB
-        async with cluster.client() as cache:
-            for number in range(50):
-                await cache.set(f"key{number}", VALUE)
-        await trio.sleep(2)
-        share = metric(cluster, "client_memory_limit_bytes") // 8
-        assert 7 * MIB < metric(cluster, "client_memory_bytes") <= share < 10 * MIB
+        while "OOM" not in str(await ask(link, "RPUSH", "queue", VALUE[:20_000])):
+            await trio.sleep(0.02)
+        assert 2 * MIB < metric(cluster, "memory_bytes", "n3") < 2.2 * MIB
 
 
 @virtual()
@@ -95,7 +95,6 @@ async def test_large_commands_of_several_nodes_take_turns_and_leave_nothing_behi
         assert await ask(link, "GET", "key") == VALUE
 
     monkeypatch.setattr(ordered_actor, "OrderedLimits", partial(OrderedLimits, slice_steps=100))
-    monkeypatch.setattr(storing, "PART_BYTES_MAX", 300_000)
     async with ordered(3, client_memory_max_bytes=8 * MIB) as (cluster, connect):
         for database in DATABASES[:6]:  # each node sends to leaders at both others
             await ask(await connect(f"n{database % 3 + 1}", database), "SET", "a", "1")
@@ -105,7 +104,7 @@ async def test_large_commands_of_several_nodes_take_turns_and_leave_nothing_behi
         try:
             await for_each(links, write_and_read)
             await trio.sleep(1)
-            assert holders_of_values() == []
+            assert copies_of_value() == 6 * 3, "one row on each owner"
         finally:
             gc.enable()
         assert counted(cluster, "memory_waits_total")

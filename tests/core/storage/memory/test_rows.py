@@ -1,0 +1,59 @@
+"""The rows of ordered databases share the memory limit with the records."""
+
+import pytest
+
+from cluster.core.messages.operations import Origin
+from cluster.core.reserved_keys import PREFIX, ROOM_PREFIX
+from cluster.core.storage import record as rec
+from cluster.core.storage.clock import STAMP_BYTES
+from cluster.core.storage.memory.container import ContainerLimit
+from cluster.core.storage.memory.limit import MemoryLimit
+from cluster.core.storage.memory.sizing import MIB, Spare
+from cluster.core.storage.table import RecordTable
+
+LIMIT = 100_000
+RECORD = b"\0" * (STAMP_BYTES - 1) + b"\1" + bytes([rec.BYTES]) + b"." * 10_000
+PAGE_KEY = PREFIX + b"16:page:1"
+
+
+@pytest.mark.parametrize(
+    ("row_bytes", "can_make_room", "is_undersized", "has_room"),
+    [
+        (LIMIT, False, False, True),
+        (LIMIT + 1, False, False, False),
+        (LIMIT + 1, True, False, True),
+        (2 * LIMIT, True, False, False),
+        (2 * LIMIT, False, True, True),
+    ],
+)
+def test_leaders_of_both_releases_get_the_same_answer(
+    row_bytes, can_make_room, is_undersized, has_room
+):
+    table = RecordTable()
+    limit = MemoryLimit(table, LIMIT, evicts=True)
+    limit.set_undersized(is_undersized)
+    limit.can_make_room = can_make_room
+    table.count_rows(row_bytes)
+    assert limit.has_room_for_rows() == has_room
+    assert limit.has_room_for([ROOM_PREFIX + b"a"], [RECORD], Origin.CLIENT) == has_room
+    assert limit.has_room_for([PAGE_KEY], [RECORD], Origin.CLIENT) != is_undersized
+    assert limit.refuses_rows() == is_undersized
+
+
+@pytest.mark.parametrize(("evicts", "thousands"), [(True, 70), (False, 59)])
+def test_the_room_for_rows_includes_old_pages_and_what_can_be_evicted(evicts, thousands):
+    table = RecordTable()
+    table.apply_many([b"cached", PAGE_KEY], [RECORD, RECORD])
+    table.count_rows(30_000)
+    assert MemoryLimit(table, LIMIT, evicts=evicts).room_for_rows // 1000 == thousands
+    table.remove(PAGE_KEY)
+    assert table.page_bytes == 0
+
+
+def test_rows_stop_growing_when_the_container_is_down_to_its_reserve():
+    table = RecordTable()
+    limit = ContainerLimit(table, Spare("a container", 1024 * MIB, 70 * MIB, 64 * MIB))
+    table.count_rows(3 * MIB)
+    assert limit.has_room_for_rows()
+    table.count_rows(5 * MIB)
+    assert not limit.has_room_for_rows()
