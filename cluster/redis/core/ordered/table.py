@@ -113,6 +113,8 @@ class RowTable:
             replaced.append((key, old))
             if value is not None:
                 rows[key] = value
+                if old is not None and len(old) == len(value):
+                    continue
                 growth = len(value) + (len(key) if old is None else -len(old))
             elif old is not None:
                 del rows[key]

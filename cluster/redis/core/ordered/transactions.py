@@ -181,6 +181,13 @@ class TransactionBatch:
     is_alone: bool = False
     term: int = 0
 
+    def bound_to(self, term: int) -> TransactionBatch:
+        """Return a copy for the leader of a term."""
+        return TransactionBatch(
+            self.number, self.transactions, self.left, self.confirmed, self.renewed, self.traces,
+            self.is_alone, term,
+        )  # fmt: skip
+
 
 @attrs.define
 class BatchCommitted:

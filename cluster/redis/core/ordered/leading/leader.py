@@ -9,7 +9,7 @@ batch. n3 finds number 8 in the head and returns the stored 42. If n1 had instea
 commit, n3 would execute the batch, and n1's commit would fail because n3 refuses it.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from math import inf
 from typing import Final
 
@@ -33,6 +33,7 @@ from cluster.redis.core.ordered.storing import (
 from cluster.redis.core.ordered.table import RowTable
 from cluster.redis.core.ordered.transactions import (
     AnswersHeld,
+    BatchCommitted,
     BatchUnderWay,
     Ending,
     LeadInstead,
@@ -101,6 +102,7 @@ class DatabaseLeader:
         self.failure = ""
         self._began = inf
         self._commits_from = -inf
+        self._on_own_answer: Callable[[NodeId, BatchCommitted], None] | None = None
         self._taken_at: Final[dict[NodeId, float]] = {}
         self._senders: Final = set[NodeId]()
         """The nodes that have sent transactions since `_hand_over` was last called."""
@@ -116,8 +118,17 @@ class DatabaseLeader:
         term = None if self.has_ended else self._term
         return None if term is None else term.queues.look(term.executor.waiters.counts(), until)
 
-    def take(self, node: NodeId, batch: TransactionBatch) -> None:
-        """Take a batch for the next commit. If it is known already, tell its node so."""
+    def take(
+        self,
+        node: NodeId,
+        batch: TransactionBatch,
+        on_answer: Callable[[NodeId, BatchCommitted], None] | None = None,
+    ) -> None:
+        """Take a batch for the next commit. If it is known already, tell its node so.
+
+        With `on_answer`, this node's batches are answered by calling it from now on.
+        """
+        self._on_own_answer = on_answer or self._on_own_answer
         term = self._term.number if self._term else self._conversion and self._conversion.term
         if batch.term and batch.term != term:
             return  # its node sends it again, unbound
@@ -287,7 +298,11 @@ class DatabaseLeader:
             for trace in batch.traces:
                 self._host.emit_commit(trace, began)
         for node, batch in self._under_way.items():
-            self._host.outbox.send(node, self._database, term.answer(node, batch, outcomes[node]))
+            answer = term.answer(node, batch, outcomes[node])
+            if node == self._host.node and self._on_own_answer:
+                self._on_own_answer(node, answer)
+            else:
+                self._host.outbox.send(node, self._database, answer)
         answered, self._under_way = self._under_way, {}
         if (took_s := self._scheduler.now - began) >= SLOW_COMMIT_S:
             yield from self._group.wait_for_batches(answered, took_s)

@@ -27,6 +27,7 @@ from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
 from cluster.redis.core.ordered.storing import DatabaseStore, StoreFailedError
 from cluster.redis.core.ordered.table import RowTable
 
+APPLIED_TOGETHER: Final = 32
 ENTRIES_SHARE: Final = 8
 """Entries that an owner lacks are kept up to this share of the table, or `limits.entries_bytes`."""
 DROP_AFTER_S: Final = 5.0
@@ -211,9 +212,12 @@ class Replica:
                 self.note_up_to_date(append.members, append.epoch)
         if log.last == last or not self._disk or self._disk.failure:
             self._report()
-        if log.apply_some():
-            self.scheduler.nudge()
-        self.trim(append.shared)
+        # Applying several small entries together is cheaper. A heartbeat follows the last one.
+        is_due = log.committed >= log.applied.index + APPLIED_TOGETHER or not append.pieces
+        if is_due or log.entries_bytes > self._host.limits.part_bytes:
+            if log.apply_some():
+                self.scheduler.nudge()
+            self.trim(append.shared)
 
     def on_copy(self, node: NodeId, part: LogCopy) -> None:
         """Take a part of an image, and install that once it is complete."""

@@ -9,13 +9,15 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Final
 
+import msgpack
+
 from cluster.redis.core.ordered.log.changes import UncommittedChanges
-from cluster.redis.core.ordered.log.entries import START, Entry, Image, Position, apply_chunk
+from cluster.redis.core.ordered.log.entries import CLEAR, START, Entry, Image, Position
 from cluster.redis.core.ordered.rows import Rows
 from cluster.redis.core.ordered.table import RowTable
 
 APPLIED_ROWS: Final = 1_000
-APPLIED_BYTES: Final = 2 << 20
+APPLIED_BYTES: Final = 1 << 20
 """The work of one call of `apply_some`."""
 ENTRY_MEMORY_BYTES: Final = 300
 """What an entry takes beside its chunks."""
@@ -84,16 +86,23 @@ class StoredLog:
 
     def apply_some(self) -> bool:
         """Apply committed entries for a few milliseconds; returns whether more are due."""
-        rows_left, bytes_left = APPLIED_ROWS, APPLIED_BYTES
-        while self.applied.index < self.committed and self.lent is None:
-            entry = self._entries[self.applied.index - self.last.index]
+        rows = dict[bytes, bytes | None]()  # adjacent entries often change the same rows
+        bytes_left = APPLIED_BYTES
+        due = self.committed - self.applied.index if self.lent is None else 0
+        for entry in islice(self.entries_after(self.applied), due) if due else ():
             for chunk in entry.chunks[self._chunks_applied :]:
-                if rows_left <= 0 or bytes_left <= 0:
+                if len(rows) >= APPLIED_ROWS or bytes_left <= 0:
+                    self.table.change(rows)
                     return True
-                rows_left -= apply_chunk(self.table, chunk)
-                bytes_left -= len(chunk)
+                if chunk == CLEAR:
+                    rows.clear()
+                    self.table.become(RowTable())
+                else:
+                    rows.update(msgpack.unpackb(chunk))
+                bytes_left -= len(chunk) + ENTRY_MEMORY_BYTES
                 self._chunks_applied += 1
             self.applied, self._chunks_applied = entry.position, 0
+        self.table.change(rows)
         return False
 
     def trim(self, up_to: int, bytes_max: int) -> None:

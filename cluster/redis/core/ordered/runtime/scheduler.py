@@ -26,6 +26,8 @@ class FlowScheduler:
 
     def __init__(self, node: "NodeScheduler") -> None:
         self._node: Final = node
+        self.news_for = [self]
+        """The schedulers whose flows `nudge` wakes."""
         self._sleeping: Final[dict[Flow[None], float]] = {}
         """With the times that they have yielded."""
 
@@ -62,7 +64,16 @@ class FlowScheduler:
 
     def nudge(self) -> None:
         """Note that something has happened for which a flow of this scheduler may wait."""
+        for each in self.news_for:
+            self._node.note_news(each)
+
+    def nudge_own(self) -> None:
+        """Like `nudge`, but for news that concerns none of the other schedulers in `news_for`."""
         self._node.note_news(self)
+
+    def new_scheduler(self) -> FlowScheduler:
+        """Add a scheduler to the node, for flows that need not be woken with these."""
+        return self._node.new_scheduler()
 
     def nudge_all(self) -> None:
         """Note that something has happened for which a flow of any scheduler may wait."""

@@ -96,7 +96,7 @@ class SentBatch:
             message = attrs.evolve(message, transactions=self._still_wanted(), is_alone=False)
         if not (term and message.is_alone):
             self._has_unbound_copy = True
-        return message if self._has_unbound_copy else attrs.evolve(message, term=term)
+        return message if self._has_unbound_copy else message.bound_to(term)
 
     def _still_wanted(self) -> list[Transaction]:
         """Empty the transactions that were given up, or they could take effect minutes later.

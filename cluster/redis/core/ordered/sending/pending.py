@@ -107,6 +107,8 @@ class TransactionQueue:
         self._scheduler: Final = scheduler
         self._host: Final = host
         self._waiting: Final = deque[PendingTransaction]()
+        self.watched_at = inf
+        """When the deadlines are looked at next, even without news."""
 
     def __iter__(self) -> Iterator[PendingTransaction]:
         return iter(self._waiting)
@@ -123,14 +125,17 @@ class TransactionQueue:
         pending.late_at = self._scheduler.now + LATE_START_S
         pending.deadline = self._scheduler.now + self._host.limits.give_up_s
         self._waiting.append(pending)
-        self._scheduler.nudge()
+        if pending.deadline - LATE_START_S < self.watched_at:
+            self._scheduler.nudge()
+        else:
+            self._scheduler.nudge_own()
 
     def put_back(self, postponed: Sequence[PendingTransaction]) -> None:
         """Queue transactions that the leader has postponed. They keep their turns and deadlines."""
         for pending in reversed(postponed):
             pending.queued_at = self._scheduler.now
             self._waiting.appendleft(pending)
-        self._scheduler.nudge()
+            self._scheduler.nudge()
 
     def take(self) -> PendingTransaction:
         """Remove and return the first transaction."""

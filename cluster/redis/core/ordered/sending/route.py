@@ -107,6 +107,8 @@ class LeaderRoute:
         self._scheduler: Final = scheduler
         self._host: Final = host
         self._shared: Final = shared
+        self._leading: Final = scheduler.new_scheduler()
+        """For this node's leaders."""
         self._database: Final = database
         self._relays: Final = relays
         self._pops: Final = pops
@@ -213,9 +215,7 @@ class LeaderRoute:
 
     def _take_over(self, candidate: Candidate) -> None:
         assert self.leader is None, "a node has one leader of a database at most"
-        leader = DatabaseLeader(
-            self._scheduler, self._host, self._shared, self._database, candidate
-        )
+        leader = DatabaseLeader(self._leading, self._host, self._shared, self._database, candidate)
         self._target = _Target(self._host.node, leader)
         self._checks.note_begun()  # the takeover itself shows whether this node can lead
 

@@ -101,7 +101,9 @@ class DatabaseSender:
         self._renew_at = inf
         self.is_leaving = False
         scheduler.start(self._send_batches())
-        scheduler.start(self._keep_times())
+        timers = scheduler.new_scheduler()  # most batches change no time that it waits for
+        scheduler.news_for.append(timers)
+        timers.start(self._keep_times())
 
     @property
     def leader(self) -> DatabaseLeader | None:
@@ -199,7 +201,7 @@ class DatabaseSender:
         self.heard(node, is_long=False)
         if self._batch.accept(node, news):
             self.route.note_term(node, news.term)
-            self._scheduler.nudge()
+            self._scheduler.nudge_own()
 
     def _on_answers_ahead(self, node: NodeId, ahead: AnswersAhead) -> None:
         if self._batch.hold(ahead):
@@ -248,7 +250,8 @@ class DatabaseSender:
             queued_until = self._expire_queued()
             records_at = self.confirmations.check()
             pops_at = min(self._renew_at, self._pops.timeout_at)
-            yield min(check_at, sent_until, queued_until, records_at, pops_at)
+            self._queue.watched_at = min(check_at, sent_until, queued_until, records_at, pops_at)
+            yield self._queue.watched_at
 
     def _expire_sent(self) -> float:
         """Act on the deadlines in the batch that have passed; returns the next one."""
@@ -316,7 +319,10 @@ class DatabaseSender:
         if self.route.state is RouteState.SEARCHING:
             return  # the leader was lost during the roll call
         members, size_bytes = self._take_from_queue(cleared if self._is_numbered else ())
-        confirmed, aged, renewed = self.confirmations.take() if self._is_numbered else ([], [], [])
+        confirmed, aged, renewed = list[int](), list[int](), list[int]()
+        if self._is_numbered and self.confirmations.due_at < inf:
+            confirmed, aged, renewed = self.confirmations.take()
+            self._scheduler.nudge()
         message = self._next_message(members, confirmed + aged, renewed)
         self._number = message.number
         self._batch = SentBatch(self._scheduler, self._host, message.number, members)
@@ -324,6 +330,8 @@ class DatabaseSender:
         self._deadlines.begin_batch(size_bytes)
         self.route.note_new_batch()
 
+        if self.leader is not None and self.route.term and message.is_alone:
+            yield from self._send_to_own_leader(self.leader, message)
         yield from self._exchange(message)
 
         answer = self._batch.answer
@@ -341,7 +349,8 @@ class DatabaseSender:
             return pending.needs_its_clients(self._scheduler.now) and not pending.is_abandoned
 
         front = [*islice(self._queue, BATCH_TRANSACTIONS_MAX)]
-        asked = [*filter(is_in_doubt, front)]
+        if not (asked := [*filter(is_in_doubt, front)]):
+            return {*front}
         is_answered = yield from call_roll(self._scheduler, asked)
         # A transaction that has become late meanwhile waits for the next roll call.
         cleared = {each for each in front if not is_in_doubt(each)}
@@ -394,6 +403,16 @@ class DatabaseSender:
             traces=tuple([each.trace for each in members if each.trace]),
             is_alone=last_answer is not None and last_answer.last == self._number,
         )
+
+    def _send_to_own_leader(self, leader: DatabaseLeader, message: TransactionBatch) -> Flow[None]:
+        """Send the first copy by a call, which cannot be lost. If it is late, `_exchange` goes on."""
+        leader.take(self._host.node, message.bound_to(self.route.term), self._on_news_of_batch)
+        self._batch.trace("attempt", "LeaderBatch", self._host.node)
+        self._deadlines.note_sent()
+        while self._batch.answer is None and self.leader is leader:
+            if self._deadlines.resend_at <= self._scheduler.now:
+                return
+            yield self._deadlines.resend_at
 
     def _exchange(self, message: TransactionBatch) -> Flow[None]:
         """Send the batch to one leader after the other, for as long as it needs an answer."""
@@ -475,3 +494,5 @@ class DatabaseSender:
         self._queue.put_back(postponed)
         if self._pops or self.route.is_relayed:
             self._renew_at = min(self._renew_at, self._scheduler.now + RENEW_S)
+            if min(self._renew_at, self._pops.timeout_at) < self._queue.watched_at:
+                self._scheduler.nudge()
