@@ -111,7 +111,7 @@ class Replica:
 
     @property
     def is_caught_up(self) -> bool:
-        """Whether it has the rows or cannot hold them, and the in-sync owners suffice for the target ring."""
+        """Whether it has the rows or cannot hold them, and the members suffice for the target."""
         is_saved = self.saved != START or bool(self.disk_failure)
         owners, epoch = self._host.owners(self.database), self._up_to_date_in
         # An earlier ring may have had the same owners, and others in between.

@@ -125,10 +125,13 @@ class TransactionQueue:
         pending.late_at = self._scheduler.now + LATE_START_S
         pending.deadline = self._scheduler.now + self._host.limits.give_up_s
         self._waiting.append(pending)
-        if pending.deadline - LATE_START_S < self.watched_at:
+        self._scheduler.nudge_own()
+        self.watch(pending)
+
+    def watch(self, pending: PendingTransaction | None) -> None:
+        """See to it that the deadlines are looked at before that of a transaction."""
+        if pending is not None and pending.deadline - LATE_START_S < self.watched_at:
             self._scheduler.nudge()
-        else:
-            self._scheduler.nudge_own()
 
     def put_back(self, postponed: Sequence[PendingTransaction]) -> None:
         """Queue transactions that the leader has postponed. They keep their turns and deadlines."""

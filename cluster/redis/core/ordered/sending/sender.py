@@ -328,6 +328,7 @@ class DatabaseSender:
         self._batch = SentBatch(self._scheduler, self._host, message.number, members)
         self._waits_for = "the commit before"
         self._deadlines.begin_batch(size_bytes)
+        self._queue.watch(members[0] if members else self._queue.first)
         self.route.note_new_batch()
 
         if self.leader is not None and self.route.term and message.is_alone:
@@ -341,6 +342,7 @@ class DatabaseSender:
         else:
             self.confirmations.repeat(confirmed)
             self._end_unanswered_batch(members)
+        self._queue.watch(self._queue.first)
 
     def _clear_for_sending(self) -> Flow[set[PendingTransaction]]:
         """Call the roll for the front of the queue; returns the transactions that may leave it."""
@@ -405,7 +407,7 @@ class DatabaseSender:
         )
 
     def _send_to_own_leader(self, leader: DatabaseLeader, message: TransactionBatch) -> Flow[None]:
-        """Send the first copy by a call, which cannot be lost. If it is late, `_exchange` goes on."""
+        """Send the first copy by a call. If the answer is late, `_exchange` goes on."""
         leader.take(self._host.node, message.bound_to(self.route.term), self._on_news_of_batch)
         self._batch.trace("attempt", "LeaderBatch", self._host.node)
         self._deadlines.note_sent()
