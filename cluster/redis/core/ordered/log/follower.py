@@ -93,7 +93,7 @@ class Follower:
             return None
         if log.has(status.last):
             return status.last
-        return status.applied if log.has(status.applied) else None
+        return status.agreed if log.has(status.agreed) else None
 
     def lag(self, log: StoredLog, now: float) -> OwnerLag:
         """Return how far it is behind a log."""

@@ -86,6 +86,7 @@ class LogStatus:
     Attributes:
         term: the highest one that it knows.
         life: a random id, which changes whenever the owner may have forgotten anything.
+        agreed: the highest position that is committed, or known to be in the leader's log.
         saved: the last position on its disk.
         received: the position of an incomplete entry, and how many of its chunks it has.
         copied: the `first` of the latest copy, and how many of its parts it has.
@@ -99,7 +100,8 @@ class LogStatus:
     number: int
     life: int
     last: Position = attrs.field(converter=_position)
-    applied: Position = attrs.field(converter=_position)
+    agreed: Position = attrs.field(converter=_position)
+    committed: int
     saved: Position = attrs.field(converter=_position)
     received: tuple[Position, int]
     copied: tuple[int, int]
@@ -117,7 +119,7 @@ class LogSurvey:
 
 @attrs.define
 class LogSurveyed:
-    """The answer. Its first fields are those of `LogStatus`.
+    """The answer. Its first fields are those of `LogStatus` and `StoredLog`.
 
     Attributes:
         is_confirmed: whether it has been up to date with a leader since it started.

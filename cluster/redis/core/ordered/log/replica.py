@@ -80,6 +80,8 @@ class Replica:
         self.measured_bytes: dict[bytes, int] = {}
         self._number = 0
         """Of that leader's latest request."""
+        self._agreed = START
+        """The highest position that this log is known to share with that leader's."""
         self._joiner = EntryJoiner()
         self._copy: _IncomingCopy | None = None
         self._copied = 0, 0
@@ -141,7 +143,7 @@ class Replica:
 
     def promise(self, leader: NodeId, term: int) -> None:
         """Follow the leader of a higher term, which may be this node."""
-        self.promised, self.leader, self._number = term, leader, 0
+        self.promised, self.leader, self._number, self._agreed = term, leader, 0, START
         self._copy, self._copied, self._up_to_date_in = None, (0, 0), None
         self.on_change()
 
@@ -159,7 +161,7 @@ class Replica:
     def install(self, image: Image) -> None:
         """Replace the log. The table is not used elsewhere afterwards."""
         self.log.install(image)
-        self._saved = START
+        self._saved = self._agreed = START
         if self._disk:
             self._disk.begin(attrs.evolve(image, table=image.table.copy()), continues=False)
         self.scheduler.nudge()
@@ -203,12 +205,14 @@ class Replica:
             self._has_memory(is_member=self._host.node in append.members)
             and append.origin == log.origin
         ):
-            agreed = append.after.index if log.has(append.after) else 0
+            agreed = max(self._agreed, append.after if log.has(append.after) else START)
             for entry in self._joiner.joined(append.pieces):
                 self.accept(entry)
-                agreed = entry.position.index if log.has(entry.position) else agreed
-            log.committed = max(log.committed, min(agreed, append.committed))
-            if agreed >= append.committed > 0:
+                if entry.position > agreed and log.has(entry.position):
+                    agreed = entry.position
+            self._agreed = agreed
+            log.committed = max(log.committed, min(agreed.index, append.committed))
+            if agreed.index >= append.committed > 0:
                 self.note_up_to_date(append.members, append.epoch)
         if log.last == last or not self._disk or self._disk.failure:
             self._report()
@@ -279,9 +283,9 @@ class Replica:
     def _status(self, term: int) -> LogStatus:
         log = self.log
         return LogStatus(
-            term, log.origin, self._number, self.life, log.last, log.applied, self.saved,
-            self._joiner.received, self._copied, self._host.memory.is_full(),
-            bool(self.disk_failure), self._retry_at < inf,
+            term, log.origin, self._number, self.life, log.last, max(log.applied, self._agreed),
+            log.committed, self.saved, self._joiner.received, self._copied,
+            self._host.memory.is_full(), bool(self.disk_failure), self._retry_at < inf,
         )  # fmt: skip
 
     # ------------------------------------------------------------------ the disk and the ring

@@ -381,7 +381,9 @@ class Replication:
                 self._ask(follower)
             else:
                 # A repeat finds out whether the report of its disk was lost.
-                is_told = status.applied == log.last or follower.node in self.registration.members
+                is_told = (
+                    status.committed == log.last.index or follower.node in self.registration.members
+                )
                 is_done = status.saved == log.last and is_told
                 wait_s = HEARTBEAT_S if is_done else LAG_S if is_urgent else PROBE_MAX_S
                 self._plan(follower, now + (min(wait_s, PROBE_MAX_S) if status.is_full else wait_s))
