@@ -1,7 +1,7 @@
 """A majority of an ordered database's diskless nodes lose their memory at once.
 
-Commits may then be lost, and commands that need lost pages fail until `FLUSHDB`. Even so, no client
-may see a partial transaction.
+Commits may then be lost, or all rows, in which case commands fail until `FLUSHDB`. Even so, no
+client may see a partial transaction.
 """
 
 from chaos.world import World

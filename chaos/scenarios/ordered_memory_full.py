@@ -1,6 +1,6 @@
 """An ordered database and ordinary keys fill the memory of the nodes, and one node restarts.
 
-Ordinary keys are evicted, but pages never are. A full node rejects writes, and a rejected write
+Ordinary keys are evicted, but rows never are. A full node rejects writes, and a rejected write
 must never become visible.
 """
 

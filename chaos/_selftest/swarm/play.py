@@ -74,11 +74,11 @@ DEMAND_TIMEOUT_S: Final = 1.0
 DEMAND_PAUSE_S: Final = 0.1
 RECOVERY_S: Final = 8.0
 """Seconds after the last fault within which a node that came back empty must be ready.
-With disks, or the thousands of pages of ordered databases, it has `BACK_S`."""
+With disks, or the rows of ordered databases, it has `BACK_S`."""
 
 FREED_S: Final = 5.0
 """Seconds from a `DEL` in a full ordered database until it has room: the leader removes the rows,
-writes a checkpoint, removes its old pages and asks for room, each after up to a second."""
+and the other owners apply that and report their memory, each after up to a second."""
 
 CATCH_UP_S: Final = 8.0
 CATCH_UP_TRANSACTIONS: Final = 150
@@ -423,7 +423,7 @@ async def _liveness(world: SimulatedWorld, plan: Plan, watcher: KeyWatcher | Non
     """Check that every operation works in the core while the outcast is broken."""
     world.heal()
     await wait_for_void_members(world)
-    await _wait_until_recovered(world, has_pages=not WITH_ORDERED.isdisjoint(plan.kinds))
+    await _wait_until_recovered(world, has_rows=not WITH_ORDERED.isdisjoint(plan.kinds))
     _break_outcast(world, plan.outcast)
     world.event("phase", CORE_WORKS)
     await world.sleep(GRACE_S)
@@ -504,9 +504,9 @@ async def _end_changes(world: World) -> None:
     await world.changed(timeout=SETTLE_S)
 
 
-async def _wait_until_recovered(world: World, *, has_pages: bool) -> None:
+async def _wait_until_recovered(world: World, *, has_rows: bool) -> None:
     """Wait until no node is recovering, so that the outcast has no replica that others need."""
-    within_s = BACK_S if world.has_disks or has_pages else RECOVERY_S
+    within_s = BACK_S if world.has_disks or has_rows else RECOVERY_S
     until_s = world.now_s() + within_s
     while recovering := await world.recovering():
         if world.now_s() >= until_s:

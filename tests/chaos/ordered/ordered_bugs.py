@@ -1,43 +1,58 @@
 """Known bugs of ordered databases, planted one at a time; see `planted.bugs`."""
 
 from contextlib import contextmanager
+from math import inf
 from unittest.mock import patch
 
-import attrs
+import msgpack
 
 from chaos.world import ordered
-from cluster.core.replicator.eviction import victims
 from cluster.redis.core.ordered.answers.ahead import HeldAnswers
 from cluster.redis.core.ordered.commands import combinations
+from cluster.redis.core.ordered.commands.collection import RowCollection
 from cluster.redis.core.ordered.confirmations import PopConfirmations
 from cluster.redis.core.ordered.head import Head
-from cluster.redis.core.ordered.leading import backups, expected_records, leader, redelivery, space
-from cluster.redis.core.ordered.leading.checkpoints import Checkpoints
+from cluster.redis.core.ordered.inspecting import Inspections
+from cluster.redis.core.ordered.leading import expected_records, redelivery
 from cluster.redis.core.ordered.leading.execution import Executor
 from cluster.redis.core.ordered.leading.waiters import Waiters
+from cluster.redis.core.ordered.log import replica, stored, takeover
+from cluster.redis.core.ordered.log.replication import Replication
 from cluster.redis.core.ordered.rows import Rows
 from cluster.redis.core.ordered.sending import relays
 from cluster.redis.core.ordered.sending.pending import PendingTransaction
-from cluster.redis.core.ordered.snapshots import Snapshot
-from cluster.redis.core.ordered.storing import DatabaseStore
 from cluster.redis.port.ordered import OrderedCommands
 from cluster.redis.port.records.repeats import RepeatGuard
 from cluster.redis.port.records.store import problem_of
-from tests.chaos.planted import disk_bugs
 
 
-def commits_have_no_condition():
-    change = DatabaseStore._change
-    return patch.object(DatabaseStore, "_change", lambda self, *given: change(self, *given[:2]))
+def commits_wait_for_no_owner():
+    def has_answered(self, *arguments, has_answered=Replication._has_answered, **more):
+        return self._are_members_usable or has_answered(self, *arguments, **more)
+
+    return patch.object(Replication, "_has_answered", has_answered)
 
 
-def reads_need_no_commit():
-    commit = leader._Term.commit
-    return patch.object(leader._Term, "commit", lambda self, **_: commit(self, has_answers=False))
+def reads_ask_no_owner():
+    return patch.object(Replication, "confirm", lambda _: iter(()))
+
+
+def any_owner_takes_over():
+    return patch.object(takeover, "_intact", lambda _, answers: [*answers])
+
+
+def uncommitted_changes_stay():
+    """A replaced leader keeps the changes that it could not commit."""
+
+    def taking_back(log):
+        log.lent = None
+        return iter(())
+
+    return patch.object(stored.StoredLog, "taking_back", taking_back)
 
 
 def batches_run_twice():
-    return patch.object(Head, "note", lambda *_: [])
+    return patch.object(Head, "note", lambda *_: None)
 
 
 def first_answers_ahead_count():
@@ -53,12 +68,8 @@ def first_answers_ahead_count():
     return patch.multiple(HeldAnswers, hold=hold, _true_outcome=true_outcome)
 
 
-def one_replica_tells_that_a_page_is_lost():
-    return patch.object(DatabaseStore, "_has_all_values", lambda *_: True)
-
-
 def transactions_are_not_undone():
-    """One that misses a page runs again on top of its first half."""
+    """One that needs slices runs again on top of its first half."""
     return patch.object(Rows, "undo", lambda self, _: self.keep())
 
 
@@ -67,31 +78,29 @@ def watch_sees_no_change():
 
 
 @contextmanager
-def pages_are_removed_before_the_commit():
-    def forget(self, pages):
-        self._space.add_pages(pages)
-
-    with patch.object(Checkpoints, "_forget", forget), patch.object(space, "REMOVE_AFTER_S", 0.01):
+def _impatient(bug):
+    with bug, patch.object(ordered, "CONVERGED_S", 10.0):
         yield
 
 
-@contextmanager
-def nobody_sweeps():
-    with (
-        patch.object(space.DatabaseSpace, "sweep_soon", lambda *_: None),
-        patch.object(ordered, "SWEPT_S", 3.0),
-    ):
-        yield
+def members_outlive_their_key():
+    return _impatient(patch.object(RowCollection, "drop", lambda _: None))
 
 
-@contextmanager
+def followers_delete_nothing():
+    def apply_chunk(table, chunk):
+        changes = msgpack.unpackb(chunk) or {}
+        return len(table.change({key: each for key, each in changes.items() if each is not None}))
+
+    return _impatient(patch.object(stored, "apply_chunk", apply_chunk))
+
+
+def former_owners_keep_their_rows():
+    return _impatient(patch.object(replica, "DROP_AFTER_S", inf))
+
+
 def answers_wait_for_no_disk():
-    with disk_bugs.owners_answer_unsaved(), disk_bugs.own_replicas_count_unsaved():
-        yield
-
-
-def pages_are_evicted():
-    return patch.object(victims, "PREFIX", b"no key begins so")
+    return patch.object(replica.Replica, "saved", property(lambda self: self.log.last))
 
 
 def nobody_is_woken():
@@ -153,15 +162,11 @@ def records_confirm_nothing():
     return patch.object(redelivery, "note_record", lambda *_: None)
 
 
-def backups_lack_the_tail():
-    """They show the last checkpoint."""
-    begin = Snapshot.__init__
-    return patch.object(
-        Snapshot,
-        "__init__",
-        lambda self, cache, head, ms: begin(self, cache, attrs.evolve(head, tail=b""), ms),
-    )
+def backups_pin_no_copy():
+    """Their further pages show later commits."""
 
+    def begin_export(self, table, *arguments, begin=Inspections.begin_export):
+        with patch.object(table, "copy", lambda: table):
+            return begin(self, table, *arguments)
 
-def backups_keep_no_pages():
-    return patch.object(backups, "KEEP_MS_MAX", 0)
+    return patch.object(Inspections, "begin_export", begin_export)

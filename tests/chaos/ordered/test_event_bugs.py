@@ -102,7 +102,7 @@ async def failing_commits(world):
     async with world.transactions(**LOAD | {"clients": 1, "rate": 0.5}):
         for _ in range(2):
             await world.sleep(1)
-            stuck = world.drop("n*", "n*", rate=1.0, message="RegisterAccept")
+            stuck = world.drop("n*", "n*", rate=1.0, message="OrderedPart")
             await world.sleep(0.5)
             (gone,) = await world.power_cut(await leader_of(world))
             await world.sleep(8)
@@ -134,7 +134,8 @@ def hand_over(world, node):
     for each in world.nodes:
         sender = behaviour_of(world.cluster[each], "ordered", OrderedActor)._used.get(16)
         if each != node and sender and sender.leader:
-            sender.leader._ask_to_lead(node)
+            sender.leader._successor = node
+            sender.leader._scheduler.nudge()
 
 
 @pytest.mark.parametrize(

@@ -6,16 +6,17 @@
 import pytest
 
 from chaos.history.result import Verdict
-from chaos.history.violation import DURABILITY, PAGES_REMOVED, QUEUES, SERIALIZABLE
+from chaos.history.violation import CONVERGENCE, QUEUES, ROWS_REMOVED, SERIALIZABLE
 from chaos.runner.scenario import Scenario, run_simulated
 from cluster.environment import BuggifySites
 from tests.chaos.kit.search import search_runs
 from tests.chaos.ordered import ordered_bugs as bugs
+from tests.chaos.scripted.kit import during, lose
 
 pytestmark = pytest.mark.swarm
 
 SITE = "ordered_small_pages"
-LOAD = {"clients": 6, "rate": 60, "timeout_s": 3.0, "sweep_s": 1.0}
+LOAD = {"clients": 6, "rate": 60, "timeout_s": 3.0}
 OPTIONS = {
     "power_cut": {"data_dir": "disk", "fsync_interval_s": 5.0},
     "pops_in_a_power_cut": {"data_dir": "disk"},
@@ -61,16 +62,17 @@ async def dropped_tasks(world):
 
 
 async def rival_leaders(world, **load):
-    """Nodes hear no leader, so each takes over."""
+    """One node after the other hears no peer and is not heard, so a leader is replaced unawares."""
     async with world.transactions(**LOAD | load):
-        await world.sleep(1)
-        deaf = world.drop("n*", "n*", rate=1.0, message="OrderedPart")
-        await world.sleep(5)
-        deaf.stop()
+        for node in world.nodes:
+            await world.sleep(1)
+            ways = (node, "n*"), ("n*", node)
+            with during(*(lose(world, "OrderedPart", *way) for way in ways)):
+                await world.sleep(4)
 
 
 async def rivals_that_read(world):
-    await rival_leaders(world, mix={"read": 10, "transaction": 1}, sweep_s=0.0)
+    await rival_leaders(world, mix={"read": 10, "transaction": 1})
 
 
 async def lost_answers(world):
@@ -101,11 +103,11 @@ async def frozen_ports(world):
 
 
 async def failing_commits(world):
-    """Pages are written and removed, but commits take long or fail."""
+    """The leader's commits reach nobody, and then it loses its memory."""
     async with world.transactions(**LOAD):
         for _ in range(2):
             await world.sleep(1)
-            stuck = world.drop("n*", "n*", rate=1.0, message="RegisterAccept")
+            stuck = lose(world, "OrderedPart")
             await world.sleep(0.3)
             (gone,) = await world.power_cut(await leader_of(world))
             stuck.stop()
@@ -130,7 +132,7 @@ async def full_memory(world):
 
 
 def play(faults, seed):
-    """Run and judge a scenario on three nodes, with small pages and its entry of `OPTIONS`."""
+    """Run and judge a scenario on three nodes, with small limits and its entry of `OPTIONS`."""
 
     async def scenario(world):
         await faults(world)
@@ -154,24 +156,23 @@ def play(faults, seed):
 @pytest.mark.parametrize(
     ("bug", "faults", "violated"),
     [
-        (bugs.commits_have_no_condition, rival_leaders, SERIALIZABLE),
-        (bugs.reads_need_no_commit, rivals_that_read, SERIALIZABLE),
-        (bugs.transactions_are_not_undone, rival_leaders, SERIALIZABLE),
-        (bugs.nobody_sweeps, failing_commits, PAGES_REMOVED),
+        (bugs.commits_wait_for_no_owner, rival_leaders, SERIALIZABLE),
+        (bugs.reads_ask_no_owner, rivals_that_read, SERIALIZABLE),
+        (bugs.uncommitted_changes_stay, rival_leaders, SERIALIZABLE),
+        (bugs.transactions_are_not_undone, calm, SERIALIZABLE),
+        (bugs.members_outlive_their_key, moves, ROWS_REMOVED),
+        (bugs.followers_delete_nothing, calm, CONVERGENCE),
         (bugs.batches_run_twice, lost_answers, SERIALIZABLE),
         (bugs.loading_hides_a_write, deaf_nodes, SERIALIZABLE),
         (bugs.watch_sees_no_change, lost_answers, SERIALIZABLE),
-        (bugs.pages_are_removed_before_the_commit, failing_commits, DURABILITY),
         (bugs.answers_wait_for_no_disk, power_cut, SERIALIZABLE),
-        (bugs.pages_are_evicted, full_memory, DURABILITY),
         (bugs.nobody_is_woken, calm, QUEUES),
         (bugs.clients_never_leave, calm, QUEUES),
         (bugs.stores_leave_out_a_member, moves, SERIALIZABLE),
         (bugs.nothing_is_put_back, pops_in_a_power_cut, QUEUES),
         (bugs.confirmations_are_ignored, late_pops, QUEUES),
         (bugs.workers_are_not_remembered, dropped_tasks, QUEUES),
-        (bugs.backups_lack_the_tail, backups, SERIALIZABLE),
-        (bugs.backups_keep_no_pages, backups, DURABILITY),
+        (bugs.backups_pin_no_copy, backups, SERIALIZABLE),
     ],
     ids=lambda each: getattr(each, "__name__", ""),
 )
@@ -183,6 +184,7 @@ def test_the_checkers_find(bug, faults, violated, seeds):
 @pytest.mark.parametrize(
     "faults",
     [
+        rival_leaders,
         rivals_that_read,
         lost_answers,
         deaf_nodes,

@@ -12,23 +12,32 @@ import pytest
 import trio
 
 from chaos.checkers.ordered.queues import PUT_BACK_S
-from chaos.clients.ordered.at_rest import push, read_everything, run_alone
+from chaos.clients.ordered.at_rest import move_to, push, read_everything, run_alone
 from chaos.clients.ordered.client import Sending
 from chaos.clients.ordered.keys import TASKS, OrderedKeys
 from chaos.clients.redis import stream
-from chaos.history.violation import DURABILITY, LIVENESS, PAGES_REMOVED, QUEUES, SERIALIZABLE
+from chaos.history.violation import (
+    CONVERGENCE,
+    LIVENESS,
+    OWNERS_ONLY,
+    QUEUES,
+    ROWS_REMOVED,
+    SERIALIZABLE,
+)
+from chaos.simulated.watch import behaviour_of
 from chaos.world import ordered
+from cluster.redis.ordered.actor import OrderedActor
 from tests.chaos.kit.playing import NO_IDLING
 from tests.chaos.ordered import ordered_bugs as bugs
 from tests.chaos.planted.redis_bugs import bitfield_forgets_other_bits, setbit_forgets_other_bits
-from tests.chaos.scripted.kit import NO_REPAIR, REDIS, attempt, during, lose, shows, under_way
+from tests.chaos.scripted.kit import REDIS, attempt, during, lose, shows, under_way
 
 pytestmark = [pytest.mark.swarm, pytest.mark.nightly]
 
 shows_in_order = partial(shows, sites=["ordered_small_pages"], **REDIS)
 LISTS = [f"list-{number}" for number in range(12)]
 LARGE_BYTES = 200
-"""With so much in each of `LISTS`, a checkpoint is due, and writes several pages."""
+"""With so much in each of `LISTS`, an answer with all of them is sent ahead."""
 
 
 @asynccontextmanager
@@ -50,80 +59,110 @@ async def append(client, keys=("text-1",), padding=0, *, after=()):
     return await client.send(Sending([*after, *appends]))
 
 
-async def write_pages(client):
+async def fill_lists(client):
     await append(client, LISTS, LARGE_BYTES)
     await trio.sleep(0.1)
 
 
-@shows_in_order({bugs.commits_have_no_condition: SERIALIZABLE})
+def roles(world):
+    """Return the leader of database 16, the other in-sync owner, and the third owner."""
+    for node in world.up():
+        sender = behaviour_of(world.cluster[node], "ordered", OrderedActor)._used.get(16)
+        if replication := sender and sender.leader and sender.leader.replication:
+            members = replication.registration.members
+            return node, *sorted(replication.followers, key=lambda each: each not in members)
+    raise AssertionError("there is no leader")
+
+
+def apart(world, node):
+    return during(lose(world, "OrderedPart", node), lose(world, "OrderedPart", "n*", node))
+
+
+@shows_in_order({bugs.commits_wait_for_no_owner: SERIALIZABLE})
 async def test_a_leader_writes_that_was_replaced_without_notice(world):
     async with clients(world) as (one, other):
-        with during(lose(world, "OrderedPart")):
-            await append(other)
-        await append(one)
-        await read_everything(one)
+        with apart(world, "n1"):
+            assert (await append(other)).is_ok
+            await append(one)
+        await attempt(read_everything, other)
 
 
-@shows_in_order({bugs.reads_need_no_commit: SERIALIZABLE})
+@shows_in_order({bugs.reads_ask_no_owner: SERIALIZABLE})
 async def test_a_leader_reads_that_was_replaced_without_notice(world):
     async with clients(world) as (one, other):
-        with during(lose(world, "OrderedPart")):
-            await append(other)
-        await read_everything(one)
+        with apart(world, "n1"):
+            assert (await append(other)).is_ok
+            await attempt(read_everything, one)
+
+
+@shows_in_order({bugs.uncommitted_changes_stay: CONVERGENCE})
+async def test_a_leader_is_replaced_during_a_commit(world):
+    async with clients(world) as (one, other):
+        with apart(world, "n1"):
+            async with under_way(append, one, ["list-1"], for_s=0.1):
+                await append(other)
+            await world.sleep(5)
+        await world.sleep(5)
+        await world._check_rows(16)
 
 
 @shows_in_order({bugs.transactions_are_not_undone: SERIALIZABLE})
-async def test_a_new_leader_misses_pages_in_the_middle_of_a_transaction(world):
+async def test_a_transaction_turns_out_to_need_slices(world):
     async with clients(world) as (one, other):
-        await write_pages(one)
-        await world.crash("n1")
+        await fill_lists(one)
         first = other.keys.append("text-1", other.new_element())
         await other.send(Sending([first, *other.keys.read_all()]))
 
 
-@shows_in_order({bugs.one_replica_tells_that_a_page_is_lost: DURABILITY}, **NO_REPAIR)
-async def test_a_new_leader_has_missed_the_writes_of_pages(world):
+@shows_in_order({bugs.any_owner_takes_over: SERIALIZABLE})
+async def test_the_leader_crashes_while_an_owner_is_behind(world):
     async with clients(world) as (one, other):
-        lose(world, "ReplicaWrite", "n1", "n2")
-        await write_pages(one)
-        await world.crash("n1")
+        leader, _, behind = roles(world)
+        lose(world, "OrderedPart", leader, behind)
+        await fill_lists(one)
+        await world.crash(leader)
+        await move_to(other, behind)
         await attempt(read_everything, other)
 
 
-@shows_in_order({bugs.first_answers_ahead_count: SERIALIZABLE})
+@shows_in_order({bugs.first_answers_ahead_count: SERIALIZABLE}, nodes=4)
 async def test_a_leader_crashes_between_a_large_answer_and_its_commit(world):
-    """n2 has to discard the answer that n1 has sent ahead of a commit that never happens.
+    """A node that is no owner has to discard an answer whose commit never happens.
 
-    n2 is frozen so that an append through n3 comes first, which makes that answer out of date.
+    It is frozen so that an append through an owner comes first, which outdates that answer.
     """
 
     async def read_all_and_append(client):
         await append(client, ["text-1"], after=client.keys.read_all())
 
-    async with (
-        clients(world) as (one, other),
-        world._ordered_client(one.keys, timeout_s=10) as third,
-    ):
-        await write_pages(one)
-        await third.connect("n3")
-        lose(world, "RegisterAccept", "n1")
+    async with clients(world) as (one, other):
+        await fill_lists(one)
+        leader, *followers = roles(world)
+        (outsider,) = {*world.nodes} - {leader, *followers}
+        await move_to(one, followers[0])
+        await move_to(other, outsider)
+        await append(other)
+        lose(world, "OrderedPart", leader, followers)
         async with under_way(read_all_and_append, other, for_s=0.1):
-            with during(world.freeze_actor("n2", "ordered")):
-                await world.crash("n1")
-                await append(third)
-        await read_everything(third)
+            with during(world.freeze_actor(outsider, "ordered")):
+                await world.crash(leader)
+                await append(one)
+        await read_everything(one)
 
 
 @shows_in_order({bugs.no_relay_is_tried: LIVENESS})
 async def test_a_node_does_not_reach_the_leader(world):
     async with clients(world):
-        await world.demand_one_leader()
+        await world.demand_one_leader(hand_overs=0)
 
 
 @shows_in_order({bugs.batches_run_twice: SERIALIZABLE})
 async def test_the_answer_to_a_batch_is_lost(world):
     async with clients(world) as (one, other):
-        lost = lose(world, "OrderedPart", "n1", "n2")
+        leader, _, not_in_sync = roles(world)  # so the commit needs none of the lost messages
+        await move_to(other, not_in_sync)
+        await append(other)
+        lost = lose(world, "OrderedPart", leader, not_in_sync)
         async with under_way(append, other, for_s=0.1):
             lost.stop()
         await read_everything(one)
@@ -170,16 +209,22 @@ async def test_members_move_to_a_union(world):
 
 
 @shows_in_order(
-    {bugs.pages_are_removed_before_the_commit: DURABILITY, bugs.nobody_sweeps: PAGES_REMOVED}
+    {bugs.members_outlive_their_key: ROWS_REMOVED, bugs.followers_delete_nothing: CONVERGENCE}
 )
-async def test_a_leader_crashes_between_a_checkpoint_and_its_commit(world):
-    async with clients(world) as (one, other):
-        await write_pages(one)
-        with during(lose(world, "RegisterAccept")):
-            async with under_way(write_pages, one, for_s=0.3):
-                await world.crash("n1")
-        await attempt(read_everything, other)
-    await world.settle(timeout=2, idle_s=0)
+async def test_a_collection_is_deleted(world):
+    async with clients(world) as (one, _):
+        await run_alone(one, "RPUSH", "unchecked", *map(str, range(100)))
+        await run_alone(one, "DEL", "unchecked")
+        await world._check_rows(16)
+
+
+@shows_in_order({bugs.former_owners_keep_their_rows: OWNERS_ONLY}, nodes=4)
+async def test_an_owner_leaves_the_ring(world):
+    async with clients(world):
+        *_, owner = roles(world)
+        await world.change("leave", owner)
+        await world.changed()
+        await world._check_rows(16)
 
 
 @shows_in_order(
@@ -192,20 +237,6 @@ async def test_the_power_fails_right_after_an_answer(world):
             await append(one)
         await world.outage()
     await world.settle(**NO_IDLING)
-
-
-@shows_in_order(
-    {bugs.pages_are_evicted: DURABILITY}, memory_max_bytes=100_000, value_max_bytes=4096
-)
-async def test_newer_keys_fill_the_memory(world):
-    async with clients(world) as (one, other), world.client() as filler:
-        await write_pages(one)
-        for number in range(50):
-            await attempt(filler.cache.set, f"k{number}", bytes(3000))
-            await run_alone(one, "EXISTS", "text-1")  # so that the register stays new
-            await world.sleep(0.05)
-        await world.crash("n1")
-        await attempt(read_everything, other)
 
 
 @shows_in_order({bugs.nobody_is_woken: QUEUES, bugs.clients_never_leave: QUEUES})
@@ -273,18 +304,13 @@ async def test_a_task_is_acknowledged_at_another_node_and_the_node_of_its_pop_cr
         await one.pop(TASKS)
 
 
-@shows_in_order(
-    {bugs.backups_lack_the_tail: SERIALIZABLE, bugs.backups_keep_no_pages: DURABILITY},
-    value_max_bytes=4096,
-)
+@shows_in_order({bugs.backups_pin_no_copy: SERIALIZABLE}, value_max_bytes=4096)
 async def test_the_database_is_flushed_during_a_backup(world):
     async with clients(world) as (one, _):
-        for _ in range(10):  # so that the first answer of the backup loads only some pages
+        for _ in range(10):  # so that the backup takes several answers
             await append(one, ["list-0"] * 12, LARGE_BYTES)
-        await world.sleep(3)  # no removal of pages is under way any more
         await append(one)
         stopping = trio.Event()
         async with under_way(world._take_backups, one.keys, 1, stopping, trio.Event(), for_s=0.1):
             stopping.set()
             await run_alone(one, "FLUSHDB")
-            world.hasten_sweeps()

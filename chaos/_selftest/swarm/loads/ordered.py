@@ -35,12 +35,12 @@ ALONE_SYNC_S_MIN: Final = 3.0
 SECOND_DATABASE_SHARE: Final = 0.3
 MOSTLY_READ_SHARE: Final = 0.2
 BACKUP_SHARE: Final = 0.3
-"""Part of the plans without a memory limit that take backups; these keep all pages from removal."""
+"""Part of the plans without a memory limit that take backups."""
 LEFT_OUT_SHARE: Final = 0.2
 """Probability that a load lacks a kind of call."""
 MOVES_FACTOR: Final = 300
-"""How much faster replicas move: pages have that many times the bytes of the keys of other
-plans."""
+"""How much faster replicas move: the rate of other plans suits only their few small
+keys."""
 VALUE_MAX_MIN: Final = 1024
 """Nodes with a lower `--value-max` refuse ordered databases."""
 SMALL_VALUE_BYTES: Final = 200
