@@ -274,14 +274,14 @@ class Rows:
             step = undo.popleft()
             if type(step) is tuple:
                 replaced.setdefault(*step)
-            if not undo or len(replaced) == BATCH_ROWS or type(step) is RowTable:
-                self._keep_rows(replaced)
-                replaced = {}
-            if type(step) is RowTable:
+            elif type(step) is RowTable:
                 self.clears += 1
                 if self.uncommitted:
                     self.uncommitted.note_clear(step)
-                self._keep_rows({})
+            # The actor may crash in a pause, so each removed step has to be recorded before that.
+            if not undo or len(replaced) == BATCH_ROWS or RowTable in (type(step), type(undo[0])):
+                self._keep_rows(replaced)
+                replaced = {}
         return True
 
     def _keep_rows(self, replaced: Changes) -> None:
