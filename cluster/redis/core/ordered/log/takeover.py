@@ -1,7 +1,8 @@
 """Chooses the next leader of a database, and makes this node the leader. See `replication`.
 
 A member is **intact** if it still has all that it has saved. One that has lost its memory or its
-disk has no log. One that was restored from an old copy is behind what other owners have applied.
+disk has no log. One that was restored from an old copy is behind another member, or behind what
+any owner has applied. That goes unnoticed if all owners that have more are down.
 
 If no member is intact, the owner with the latest log leads, and commits may have been lost. That
 needs answers from all members that are still in the ring. If no owner has a log at all, the
@@ -14,7 +15,7 @@ from typing import Final
 import attrs
 
 from cluster.core.types import NodeId, Stamp
-from cluster.redis.core.ordered.log.entries import START, Image
+from cluster.redis.core.ordered.log.entries import Image, Position
 from cluster.redis.core.ordered.log.messages import LogSurvey, LogSurveyed
 from cluster.redis.core.ordered.log.owners import has_majority
 from cluster.redis.core.ordered.log.register import HAS_PAGES, Registration
@@ -96,7 +97,8 @@ class CandidateSearch:
                 answers[host.node] = self._replica_of(self._database).surveyed(self._number)
             intact = _intact(registration, answers)
             is_enough = has_majority(owners.current, answers)
-            if not unanswered() or (is_enough and (intact or not registration.members)):
+            is_certain = not registration.members or any(answers[x].is_confirmed for x in intact)
+            if not unanswered() or (is_enough and is_certain):
                 break
         if not is_enough:
             absent = ", ".join([each for each in owners.current if each not in answers])
@@ -133,14 +135,14 @@ class CandidateSearch:
 
 def _intact(registration: Registration, answers: Mapping[NodeId, LogSurveyed]) -> list[NodeId]:
     logs = {node: each for node, each in answers.items() if each.origin == registration.origin}
-    applied = max([START, *(each.applied for each in logs.values())])
+    known = [each.last if x in registration.members else each.applied for x, each in logs.items()]
     return [
         node
         for node, each in logs.items()
         if node in registration.members
         and each.last >= registration.position
         # The answers are from different moments, so a running member may seem to be behind.
-        and (each.is_confirmed or each.last >= applied)
+        and (each.is_confirmed or each.last >= max(known))
     ]
 
 
@@ -168,7 +170,8 @@ def take_over(
         raise StoreFailedError(REPLACED)
     replica.promise(host.node, term)
     if not before.members:
-        replica.install(Image(registration.origin, START, first_rows))
+        # An earlier leader that has not committed may have begun with other rows.
+        replica.install(Image(registration.origin, Position(term, 0), first_rows))
         registration = attrs.evolve(registration, old_head=before.old_head and HAS_PAGES)
     elif not candidate.is_intact:
         _continue_after_loss(host, replica, registration)
@@ -184,6 +187,6 @@ def _continue_after_loss(host: OrderedHost, replica: Replica, registration: Regi
         text = "all owners have lost its rows: send FLUSHDB, and import a backup"
         table = RowTable()
         table.change({DAMAGE_ROW: f"this database is damaged: {text}".encode()})
-        replica.install(Image(registration.origin, START._replace(term=registration.term), table))
+        replica.install(Image(registration.origin, Position(registration.term, 0), table))
     host.outbox.log("error", f"ordered database {replica.database}: {text}")
     host.record_event(replica.database, event, host.node)
