@@ -201,10 +201,9 @@ class Replica:
         if not self._follows(node, append):
             return
         self.members = append.members
-        if (
-            self._has_memory(is_member=self._host.node in append.members)
-            and append.origin == log.origin
-        ):
+        # A new leader names no members until its first commit.
+        is_member = not append.members or self._host.node in append.members
+        if self._has_memory(is_member=is_member) and append.origin == log.origin:
             agreed = max(self._agreed, append.after if log.has(append.after) else START)
             for entry in self._joiner.joined(append.pieces):
                 self.accept(entry)
@@ -225,7 +224,9 @@ class Replica:
 
     def on_copy(self, node: NodeId, part: LogCopy) -> None:
         """Take a part of an image, and install that once it is complete."""
-        if not self._follows(node, part):
+        # After a later request, the leader may count on entries that this image would replace.
+        is_late = part.term == self.promised and part.number <= self._number
+        if is_late or not self._follows(node, part):
             return
         if part.life == self.life and not part.at and part.first > self._copied[0]:
             self._copy, self._copied = _IncomingCopy(), (part.first, 0)
@@ -251,7 +252,7 @@ class Replica:
         if self._retry_at == inf:
             if not self._host.memory.is_overrun():
                 return True
-            self._retry_at, self._copy = now + RETRY_S, None
+            self._retry_at, self._copy, self._copied = now + RETRY_S, None, (0, 0)
         elif self._retry_at <= now:
             self._retry_at = inf
             if not is_member and self._host.memory.is_overrun():

@@ -324,7 +324,7 @@ class Replication:
     def on_link_changed(self, node: NodeId) -> None:
         """Note that an owner has become reachable or unreachable."""
         if follower := self.followers.get(node):
-            follower.status = follower.sent_at = None
+            follower.status = follower.sent_at = follower.copy = None
             self._ask(follower)
             self._judge_members()
 
@@ -376,8 +376,9 @@ class Replication:
         is_urgent = follower.node in self._urgent
         was_transferring, follower.is_transferring = follower.is_transferring, False
         if status.last == log.last and status.origin == log.origin:
-            follower.copy, follower.current_at = None, now
-            if is_urgent and status.number < follower.needed:
+            was_copied, follower.copy, follower.current_at = follower.copy, None, now
+            # Only a further request tells an owner that its copy is up to date.
+            if was_copied or (is_urgent and status.number < follower.needed):
                 self._ask(follower)
             else:
                 # A repeat finds out whether the report of its disk was lost.
@@ -423,7 +424,8 @@ class Replication:
         if follower.sent_at is not None:
             return
         log, now, part_bytes = self._log, self._host.clock(), self._host.limits.part_bytes
-        if follower.node not in self._host.reachable or follower.is_imaging:
+        is_replaced = self._replica.promised != self.term  # its successor may have emptied the log
+        if follower.node not in self._host.reachable or follower.is_imaging or is_replaced:
             follower.due_at = inf
             return
         status = None if follower.status and follower.status.is_overrun else follower.status
@@ -465,7 +467,8 @@ class Replication:
         copy = follower.copy
         part = copy and copy.part
         has_arrived = part is None or status.copied == (part.first, part.at + 1)
-        if copy is None or (part and (part.life != status.life or (has_arrived and part.is_last))):
+        is_dropped = part and (part.life != status.life or (part.at and not status.copied[0]))
+        if copy is None or is_dropped or (part and has_arrived and part.is_last):
             follower.copy, follower.is_imaging, follower.due_at = None, True, inf
             self._flows[1:] = [each for each in self._flows[1:] if each.gi_frame]
             self._flows.append(self._timers.start(self._make_copy(follower)))
