@@ -340,7 +340,7 @@ class World:
                 return
         if node := self.nodes.pop(name, None):
             self._killed[name] = node
-            if not node.is_lacking:
+            if not (node.is_lacking or node.recovery.rows.unsynced):
                 self._reports.add((node.view.epoch, name))
             del self.network.hosts[name]
             self.network.paused.discard(name)
@@ -349,6 +349,8 @@ class World:
 
     def _is_whole(self, name: str, partition: int) -> bool:
         if (node := self.nodes.get(name)) is None or not node.voting.confirmed:
+            return False
+        if node.recovery.rows.recovering:
             return False
         is_current = node.view.table_number == self.view.table_number
         lacking = node.voting.recovering_bits | (0 if is_current else node.voting.unsynced)
@@ -406,7 +408,7 @@ class World:
         if not (node and driver in ready and has_votes) or is_begin == view.is_changing:
             return
         target = [each.id for each in view.target if not each.is_void]
-        unsynced = [name for name in target if name not in ready or ready[name].voting.unsynced]
+        unsynced = [x for x in target if x not in ready or ready[x].recovery.announcer.unsynced]
         # The driver may still go by the report of a member that has lost its memory since.
         is_reported = all((view.epoch, name) in self._reports for name in unsynced)
         is_minority = len(unsynced) < quorum(min(len(target) or 1, self.setup.copies))

@@ -61,14 +61,31 @@ def test_a_tombstone_is_purged_and_a_register_is_retired_first():
     world.finish()
 
 
-def test_a_new_leader_loads_the_pages_of_a_killed_one():
+def test_a_restarted_owner_is_not_ready_until_it_has_a_copy():
     world = make_world("parts=ordered")
-    read = world.call(
-        "transact n1 large; transact n2 large; wait 2200; kill n1; transact n3 get; wait 100"
-    )
-    counts = world.parts[-1].counts
-    assert (read.result, counts.takeovers) == (1 + 2, 2)
-    assert min(counts.pages_loaded, counts.pages_removed) > 0
+    world.play("transact n1 large; kill n2; transact n1 incr; wait 210; start n2; pull n2")
+    assert world.nodes["n2"].recovery.rows.recovering
+    assert world.call("kill n1; transact n1 get").outcome == "ok", "the kill has to wait"
+    assert world.call("wait 210; kill n1; transact n2 get; wait 450").result == 1 + 2
+    assert "n1" not in world.nodes
+    world.finish()
+
+
+def test_all_owners_load_their_compacted_logs():
+    world = make_world("parts=ordered logs=1")
+    world.play("transact n1 large; compact n1; compact n2; transact n1 incr")
+    world.play("respawn n1 disk; respawn n2 disk; respawn n3 disk")
+    assert world.call("transact n3 get; wait 450").result == 1 + 2
+    world.finish()
+
+
+def test_a_ring_change_ends_once_the_new_owner_has_the_rows():
+    world = make_world("parts=ordered nodes=2 ring=1 copies=1")
+    world.play("transact n1 large; ring n1 2; pull n2; ring n1 finish")
+    assert world.view.is_changing
+    world.play("wait 450; ring n1 finish; kill n1")
+    assert (world.view.is_changing, [*world.nodes]) == (False, ["n2"])
+    assert world.call("transact n2 get; wait 450").result == 1
     world.finish()
 
 

@@ -9,7 +9,7 @@ from chaos._selftest.explore.world import CALLS, World, WorldPart
 
 HARMLESS_STEPS: Final = CALLS | {
     "connect", "gather", "wait", "heal", "compare", "purge", "ttl", "sweep",
-    "transact", "sweep_pages",
+    "transact", "compact", "sync",
     "hold", "free", "park", "overtake", "repeat", "unpark",
 }  # fmt: skip
 """Steps that leave nodes healthy. Frames may come in any order, but none is lost.

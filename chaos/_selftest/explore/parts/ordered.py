@@ -1,43 +1,41 @@
-"""An ordered database: real senders and leaders, on the register and pages of the real store.
+"""An ordered database: real senders, leaders and replicas, on the register of the real store.
 
 Each transaction adds to two counters, or reads both. They must be equal, and the judge takes them
-for one key. Tail and cache are tiny, so that leaders write, load and remove pages.
+for one key. Few entries are kept, so an owner that misses a large one needs a copy. With `logs=1`,
+the nodes save their logs, but still lose their replicas of the register when they are killed.
 
 A poll is a read with a write that changes nothing: it renames an absent key to a counter. Once it
 is answered, increments create that key. So a late copy of the poll would tear the counters.
 """
 
 import random
-from collections import deque
 from collections.abc import Hashable, Iterator
 from functools import partial
 from typing import Any, Final
 
-from chaos._selftest.explore.calls import PARTITIONS
 from chaos._selftest.explore.history import Broken, KeyOperation
-from chaos._selftest.explore.network import QueuedFrame
-from chaos._selftest.explore.node import Extension, NodeHost
+from chaos._selftest.explore.node import NodeHost
+from chaos._selftest.explore.parts.log_disk import loaded
+from chaos._selftest.explore.parts.ordered_moves import OrderedMoves
+from chaos._selftest.explore.parts.ordered_node import DATABASE, OrderedNode
 from chaos._selftest.explore.schedule import Step
 from chaos._selftest.explore.world import World, WorldPart
-from cluster.core.messages.ordered import OrderedPart
-from cluster.core.replicator.common.output import Effects
+from cluster.core.reserved_keys import register_key
 from cluster.core.storage.record import value_of
 from cluster.redis.core.commands.answers import decoded
-from cluster.redis.core.ordered.databases import OrderedDatabases
+from cluster.redis.core.ordered.log.entries import Entry, Position, apply_chunk
+from cluster.redis.core.ordered.log.register import Registration, registration_of
+from cluster.redis.core.ordered.log.stored import StoredLog
+from cluster.redis.core.ordered.rows import Rows
 from cluster.redis.core.ordered.runtime.counts import OrderedCounts
-from cluster.redis.core.ordered.runtime.flows import KeysListed, ListKeys, RollCall
-from cluster.redis.core.ordered.runtime.host import OrderedHost
-from cluster.redis.core.ordered.runtime.limits import OrderedLimits
 from cluster.redis.core.ordered.sending.pending import PendingTransaction
+from cluster.redis.core.ordered.table import RowTable
 from cluster.redis.core.ordered.transactions import Ending, Transaction, TransactionOutcome
 
-DATABASE: Final = 16
-SESSION: Final = 100
-
 _COUNTERS: Final = (b"a", b"b")
-_TAIL_BYTES: Final = 400
-_REMOVAL_MS: Final = "1100"
-"""Just beyond the time for which unused pages stay."""
+_LARGE_BYTES: Final = 7000
+"""More than a leaf, a message to an owner, and the entries that are kept."""
+_CATCH_UP_MAX_S: Final = 20
 
 
 class Ordered(WorldPart):
@@ -46,19 +44,31 @@ class Ordered(WorldPart):
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self.counts: Final = OrderedCounts()
-        self._databases: Final[dict[str, _Databases]] = {}
-        self._given_up: Final[dict[NodeHost, list[KeyOperation]]] = {}
-        """By boot: its transactions whose outcome is unknown."""
+        self.actors: Final[dict[str, OrderedNode]] = {}
+        """Those of killed nodes stay, since they have the saved logs."""
+        self._emptied: Final = set[str]()
+        """The nodes that have ever lost their log."""
+        self._rows_at: Final[dict[Position, dict[bytes, bytes]]] = {}
+        self._checked: Final = set[Hashable]()
+        self._given_up: Final[dict[OrderedNode, list[KeyOperation]]] = {}
+        """By actor: its transactions whose outcome is unknown."""
         self._polls: Final[dict[bytes, KeyOperation]] = {}
         """By the key that each one renames."""
 
     def started(self, node: NodeHost) -> None:
-        """Add the databases of a new boot."""
-        self._databases[node.name] = databases = _Databases(self.world, node, self.counts)
-        node.extensions.append(databases)
+        """Start the actor of a new boot, with the log that its disk has."""
+        before = self.actors.get(node.name)
+        if before and not before.saved:
+            self._emptied.add(node.name)
+        self._start_actor(node, loaded((before and before.saved) or []))
+
+    def _start_actor(self, node: NodeHost, log: StoredLog) -> None:
+        setup, before = self.world.setup, self.actors.get(node.name)
+        saved = before.saved if before else [] if setup.options.get("logs") else None
+        self.actors[node.name] = OrderedNode(setup, node, self.counts, log, saved)
 
     def do_transact(self, name: str, kind: str = "incr") -> None:
-        """Begin a transaction: `get`, `poll`, `incr`, or `large`: that with a checkpoint."""
+        """Begin a transaction: `get`, `poll`, `incr`, or `large`: that with a large value."""
         world = self.world
         if node := world.awake(name):
             amount = 0 if kind in ("get", "poll") else 1 << len(world.history) % 50
@@ -70,7 +80,7 @@ class Ordered(WorldPart):
             commands = [
                 [b"incrby", key, b"%d" % amount] if amount else [b"get", key] for key in _COUNTERS
             ]
-            commands += [[b"set", b"ab", bytes(_TAIL_BYTES)]] * (kind == "large")
+            commands += [[b"set", b"ab", (b"%d" % began).ljust(_LARGE_BYTES)]] * (kind == "large")
             commands += [[b"get", b"ab"]] * (kind == "get")
             if kind == "poll":
                 source = b"poll%d" % len(self._polls)
@@ -79,30 +89,68 @@ class Ordered(WorldPart):
             elif amount:
                 answered = [key for key, poll in self._polls.items() if poll.outcome == "ok"]
                 commands += [[b"set", key, b"-1"] for key in answered]
-            pending = PendingTransaction(Transaction(commands), partial(self._end, node, operation))
-            self._databases[name].timed().sender(DATABASE).submit(pending)
+                commands.append([b"set", _mark_of(operation), b""])
+            actor = self.actors[name]
+            pending = PendingTransaction(
+                Transaction(commands), partial(self._end, actor, operation)
+            )
+            actor.timed().sender(DATABASE).submit(pending)
             node.settle()
 
     def do_lead(self, name: str, leader: str) -> None:
         """Let a node take over if the register names this leader, as when that has asked it to."""
         if node := self.world.awake(name):
-            self._databases[name].timed().sender(DATABASE).route.lead_instead(leader)
+            self.actors[name].timed().sender(DATABASE).route.lead_instead(leader)
             node.settle()
 
-    def do_sweep_pages(self, name: str, ms: str = "0") -> None:
-        """Let a leader list all pages now. It gets the list so much later, as all further ones."""
+    def do_respawn(self, name: str, source: str = "memory") -> None:
+        """Restart a node's actor with the log in its `memory`, or on its `disk` if it has one."""
         if node := self.world.awake(name):
-            self._databases[name].sweep(int(ms) / 1000)
+            actor = self.actors[name]
+            actor.end()
+            if source == "disk" and actor.saved is not None:
+                self._start_actor(node, loaded(actor.saved))
+            else:
+                self._start_actor(node, actor.log)
+            self._run(node)
+
+    def do_wipe(self, name: str) -> None:
+        """Delete the saved log of a killed node."""
+        if name not in self.world.nodes and (saved := self.actors[name].saved):
+            saved.clear()
+            self._emptied.add(name)
+
+    def do_stall(self, name: str) -> None:
+        """Let the writes of a node's disk wait."""
+        self.actors[name].is_stalled = True
+
+    def do_sync(self, name: str) -> None:
+        """Let them complete."""
+        self.actors[name].is_stalled = False
+        if node := self.world.awake(name):
+            self._run(node)
+
+    def do_compact(self, name: str) -> None:
+        """Let a node's disk ask for an image."""
+        if (node := self.world.awake(name)) and (disk := self.actors[name].disk):
+            self.actors[name].timed()
+            disk.compact()
             node.settle()
 
-    def _end(self, node: NodeHost, operation: KeyOperation, outcome: TransactionOutcome) -> None:
+    def _run(self, node: NodeHost) -> None:
+        self.actors[node.name].timed()
+        node.settle()
+
+    def _end(
+        self, actor: OrderedNode, operation: KeyOperation, outcome: TransactionOutcome
+    ) -> None:
         operation.ended = self.world.network.new_id()
         if outcome.ending is Ending.DONE:
             answers: list[Any] = [decoded(each) for each in outcome.answers]
             if answers[0] != answers[1]:
                 raise Broken("a transaction is torn", answers)
             operation.outcome, operation.result = "ok", answers[0] and int(answers[0])
-            for earlier in self._given_up.get(node, ()):
+            for earlier in self._given_up.get(actor, ()):
                 if earlier.fence is None and earlier.ended < operation.began:
                     earlier.fence = operation
         elif outcome.ending is Ending.REFUSED and not outcome.answers[0].startswith(b"-OOM"):
@@ -111,19 +159,60 @@ class Ordered(WorldPart):
             operation.outcome = "unknown" if outcome.ending is Ending.UNKNOWN else "failed"
             operation.error = outcome.ending.name
         if operation.outcome == "unknown":
-            self._given_up.setdefault(node, []).append(operation)
+            self._given_up.setdefault(actor, []).append(operation)
         for part in self.world.parts:
             part.ended(operation)
 
+    # ------------------------------------------------------------------ checks
+
+    @property
+    def registration(self) -> Registration:
+        """The newest value of the register: the chosen one, or a proposal to replace it."""
+        key = register_key(DATABASE)
+        record = max(node.table.get(key) or b"" for node in self.world.nodes.values())
+        return registration_of(record and value_of(record))
+
+    def check(self) -> None:
+        """Check the logs in memory, and those that a restart would load."""
+        registration = self.registration
+        acknowledged = [x for x in self.world.history if x.key == "ordered" and x.outcome == "ok"]
+        marks = tuple([_mark_of(each) for each in acknowledged if each.value])
+        for name, actor in self.actors.items():
+            logs = [actor.log] if name in self.world.nodes else []
+            for log in logs if actor.saved is None else (*logs, loaded(actor.saved)):
+                is_intact = name not in self._emptied or log.last >= registration.position
+                self._check_log(
+                    name, log, marks if is_intact and name in registration.members else ()
+                )
+
+    def _check_log(self, name: str, log: StoredLog, marks: tuple[bytes, ...]) -> None:
+        """Check that a log agrees with all others, and has the writes with these marks."""
+        state = name, log.last, log.applied, log.table.size_bytes, bool(log.lent), marks
+        if state in self._checked:
+            return
+        self._checked.add(state)
+        # The table of a leader also has its uncommitted changes.
+        rows = _rows_of(log.table) if log.origin and not log.lent else None
+        if rows is not None and rows != self._rows_at.setdefault(log.applied, rows):
+            raise Broken("the rows at a position differ", f"{name} at {log.applied}")
+        values = b"".join(_rows_of(log.table, *log.entries_after(log.applied)).values())
+        if lost := [each for each in marks if each not in values]:
+            raise Broken("a member lacks an acknowledged write", f"{name}: {lost}")
+
     def finish(self) -> None:
-        """Read all keys; if there are pages, also through a new leader, which has to load them."""
+        """Read the counters. Then all nodes must become ready, and a ring change able to end."""
         world = self.world
+        for name in self.actors:
+            world.step(("sync", name))
         self._read(min(world.nodes))
-        leaders = self._leaders()
-        followers = [name for name in world.nodes if name not in leaders]
-        if self.counts.checkpoints and leaders and followers:
-            world.play(f"wait {_REMOVAL_MS}; lead {followers[0]} {leaders[0]}")
-            self._read(followers[0])
+        for seconds in range(_CATCH_UP_MAX_S):
+            waiting = [x for x, node in world.nodes.items() if node.recovery.rows.awaited]
+            if not waiting:
+                return
+            if not seconds:
+                world.restore()
+            world.step(("wait", "1000"))
+        raise Broken("a node waits for its rows after the troubles", waiting)
 
     def _read(self, name: str) -> None:
         """Read through a node. That must succeed once all nodes are back."""
@@ -138,211 +227,38 @@ class Ordered(WorldPart):
             world.restore()
         raise Broken("a transaction fails after the troubles", read)
 
+    # ------------------------------------------------------------------ the search
+
     def _leaders(self) -> list[str]:
-        senders = {name: self._databases[name].core.used.get(DATABASE) for name in self.world.nodes}
+        senders = {name: self.actors[name].core.used.get(DATABASE) for name in self.world.nodes}
         return [name for name, e in senders.items() if e and e.leader and not e.leader.has_ended]
 
     def move(self, rng: random.Random) -> Iterator[Step]:
-        """Begin a transaction or a takeover while links of a leader are held, or wait for it."""
-        names, leaders = list(self.world.nodes), self._leaders()
-        name = rng.choice(names)
-        leader = rng.choice(leaders or [name])
-        if self.counts.checkpoints and not rng.randrange(5):  # pages are removed, and swept
-            yield ("heal",)
-            yield "wait", rng.choice((_REMOVAL_MS, "11100"))
-            yield "lead", name, leader
-            return
-        if rng.randrange(3):
-            patterns = self._displace, self._delay_batch, self._abandon_batch, self._stall_pages
-            yield from rng.choice((*patterns, self._delay_poll))(rng, leader)
-            return
-        share = rng.choice((0, 0, 0.5, 1))
-        for peer in names:
-            if peer != leader and rng.random() < share:
-                yield "hold", *rng.sample((leader, peer), 2), rng.choice("00123")
-        if name != leader and not rng.randrange(3):
-            yield "lead", name, leader
-            yield "wait", "55"
-        else:
-            yield "transact", name, rng.choice(("incr", "incr", "large", "get"))
-
-    def _displace(self, rng: random.Random, leader: str) -> Iterator[Step]:
-        """Take the lead from a node whose answer to a transaction is held, or that sweeps later."""
-        rival = rng.choice([name for name in self.world.names if name != leader])
-        yield "transact", leader, rng.choice(("incr", "large"))
-        if rng.randrange(2):
-            yield from (("hold", leader, rival), ("transact", rival, "incr"), ("wait", "55"))
-            yield from (("lead", rival, leader), ("wait", "210"))
-        else:
-            yield from (("suspect", rival, leader), ("lead", rival, leader), ("wait", "55"))
-            yield from (("transact", rival, "large"), ("trust", rival, leader), ("wait", "11100"))
-            yield "lead", leader, rival
-
-    def _delay_batch(self, rng: random.Random, leader: str) -> Iterator[Step]:
-        """Deliver a copy of a batch, or of its answer, during or after the node's next batch."""
-        name = rng.choice([each for each in self.world.names if each != leader])
-        link = rng.sample((name, leader), 2)
-        yield "transact", leader, "get"
-        yield "transact", name, "get"
-        yield "hold", *link
-        yield "transact", name, "incr"
-        yield "repeat", *link
-        if not rng.randrange(4):  # the copy meets the next boot's number, or a later term
-            yield from (("kill", name), ("start", name), ("pull", name))
-        elif not rng.randrange(4):
-            yield from (("lead", name, leader), ("wait", "55"))
-            yield from (("lead", leader, name), ("wait", "55"))
-        if rng.randrange(2):
-            yield "hold", *link
-        yield "transact", name, rng.choice(("incr", "large", "get"))
-        yield "unpark", *link
-
-    def _delay_poll(self, rng: random.Random, leader: str) -> Iterator[Step]:
-        """Deliver a copy of an answered poll in a later term of its leader."""
-        name, rival = rng.choices([each for each in self.world.names if each != leader], k=2)
-        yield "transact", leader, "get"
-        yield "transact", name, "get"
-        yield "hold", name, leader
-        yield "transact", name, "poll"
-        yield "repeat", name, leader
-        yield from (("lead", rival, leader), ("wait", "55"))
-        yield from (("lead", leader, rival), ("wait", "55"))
-        yield "transact", leader, "incr"
-        yield "unpark", name, leader
-
-    def _abandon_batch(self, rng: random.Random, leader: str) -> Iterator[Step]:
-        """Let a node give a batch up, and read. The batch arrives later, perhaps in a new term."""
-        name = rng.choice([each for each in self.world.names if each != leader])
-        peers = [each for each in self.world.names if each != name]
-        yield "transact", leader, "get"
-        yield "transact", name, "get"
-        yield from (("hold", name, peer) for peer in peers)
-        yield "transact", name, "incr"
-        yield "wait", str(max(4000, 2 * self.world.setup.timeout_ms) + 100)
-        yield ("overtake",)
-        yield "transact", name, "get"
-        yield "wait", "1500"
-        if rng.randrange(4):
-            yield "hold", name, leader
-            yield "lead", leader, name
-            yield "wait", "210"
-        yield "unpark", name, leader
-
-    def _stall_pages(self, rng: random.Random, leader: str) -> Iterator[Step]:
-        """Stall a leader in some round of a checkpoint. It sweeps then, or loses the lead."""
-        peers = [name for name in self.world.names if name != leader]
-        yield "transact", leader, "large"
-        yield "wait", "55"
-        rounds = rng.choice("0112233")
-        yield from (("hold", leader, peer, rounds) for peer in peers)
-        yield "transact", leader, "large"
-        if rng.randrange(3):
-            yield "sweep_pages", leader, rng.choice(("0", "0", "0", "100", "1500"))
-        if not rng.randrange(3):  # the stalled round fails, and only later ones arrive
-            yield "wait", str(self.world.setup.timeout_ms + 10)
-            yield from (("hold", peer, leader) for peer in peers)
-            yield from (("lose", leader, peer) for peer in peers)
-            yield "wait", "700"
-            yield from (("hold", leader, peer) for peer in peers)
-        if rng.randrange(3):
-            yield "lead", rng.choice(peers), leader
-            yield "wait", "210"
-        yield ("heal",)
+        """Draw a move around one of the leaders."""
+        leader = rng.choice(self._leaders() or [*self.world.nodes])
+        return OrderedMoves(rng, self.world, leader, lambda: self.registration.members).draw()
 
     def situations(self) -> Iterator[tuple[Hashable, int]]:
-        """Name leaders and pages. Rivals and open transactions are dangerous."""
-        counts, leaders = self.counts, min(2, len(self._leaders()))
-        is_open = any(each.outcome != "ok" and each.value for each in self.world.history)
-        pages = min(2, counts.checkpoints), bool(counts.pages_removed)
-        is_lacking = any(node.is_lacking for node in self.world.nodes.values())
-        state = leaders, min(2, counts.takeovers), is_open, pages, is_lacking
-        yield ("ordered", *state), leaders + is_open
+        """Name leaders and logs. Rivals, open transactions and differing members are dangerous."""
+        world, members, leaders = self.world, self.registration.members, self._leaders()
+        is_open = any(each.outcome != "ok" and each.value for each in world.history)
+        is_lacking = any(node.is_lacking for node in world.nodes.values())
+        lasts = {name: self.actors[name].log.last for name in world.nodes}
+        is_split = len({lasts.get(name) for name in members}) > 1
+        rivals, terms = min(2, len(leaders)), len({each.term for each in lasts.values()})
+        logs = len(members), is_split, terms, {*leaders} <= {*members}, world.view.is_changing
+        state = rivals, min(2, self.counts.takeovers), is_open, is_lacking, *logs
+        yield ("ordered", *state), rivals + is_open + is_split
 
 
-class _Databases(Extension):
-    """Stands for the actor of the ordered databases."""
+def _mark_of(operation: KeyOperation) -> bytes:
+    """Return the key that only this increment sets. The value of its row includes it."""
+    return b"mark%d." % operation.began
 
-    def __init__(self, world: World, node: NodeHost, counts: OrderedCounts) -> None:
-        self._world, self._node = world, node
-        limits = OrderedLimits(
-            value_max=4096, timeout_s=world.setup.timeout_ms / 1000, page_bytes=_TAIL_BYTES,
-            checkpoint_bytes=_TAIL_BYTES, cache_bytes=4096, hand_over_commits=3,
-        )  # fmt: skip
-        rng = random.Random(node.boot)  # noqa: S311 - it has to repeat
-        host = OrderedHost(
-            node=node.name,
-            limits=limits,
-            counts=counts,
-            rng=rng,
-            clock=lambda: self.core.scheduler.now,
-            reachable=node.links,
-            members=lambda: node.links,
-            owners_of=lambda key: () if node.view.is_changing else node.view.owners_of(key),
-            run_script=lambda *_: None,
-        )
-        self.core: Final[OrderedDatabases] = OrderedDatabases(host)
-        self._has_news = False
-        self._listing_s = 0.0
-        self._lists: Final = deque[tuple[float, KeysListed]]()
-        """Lists of keys that are on their way, and when each arrives."""
-        node.handlers[OrderedPart] = self._on_part
-        node.sessions[SESSION] = self._on_replies
 
-    def timed(self) -> OrderedDatabases:
-        """Return the core with its time set. It runs when the node settles."""
-        time = self._node.coordinator.time
-        self.core.scheduler.set_time(time.now, time.wall_ms)
-        self._has_news = True
-        return self.core
-
-    def sweep(self, listing_s: float) -> None:
-        """Begin a sweep, if this node leads. From now on, lists take this time."""
-        self._listing_s = listing_s
-        if space := self.timed().sender(DATABASE).route._space:  # noqa: SLF001 - in place of its timer
-            space.sweep_soon(0.0)
-
-    def _on_part(self, frame: QueuedFrame, part: OrderedPart) -> None:
-        self.timed().on_part(frame.sender.name, part)
-
-    def _on_replies(self, replies: list[Any]) -> None:
-        for reply in replies:
-            self.timed().scheduler.on_reply(reply)
-
-    def peer_changed(self, name: str) -> None:
-        if name not in self._node.links:
-            self.timed().on_down(name)
-
-    def tick(self) -> None:
-        self.timed()
-
-    def settled(self, effects: Effects | None) -> bool:
-        del effects
-        if not self._has_news:
-            return False
-        self._has_news = False
-        node = self._node
-        scheduler = self.core.scheduler
-        for peer, parts in self.core.run().items():
-            if peer in node.links:
-                node.send(node.links[peer], parts)
-        requests = scheduler.take_requests()
-        self.wake_at = scheduler.wake_at
-        for request in requests:
-            assert not isinstance(request, RollCall), "no transaction here comes from a Redis port"
-            if isinstance(request, ListKeys):
-                listed = KeysListed(request.request_id, self._keys(request.prefix))
-                self._lists.append((scheduler.now + self._listing_s, listed))
-            else:
-                node.coordinator.submit(SESSION, [request], is_ordered=True)
-        while self._lists and self._lists[0][0] <= scheduler.now:
-            self._on_replies([self._lists.popleft()[1]])
-        if self._lists:
-            self.wake_at = min(self.wake_at, self._lists[0][0])
-        return bool(requests) or self._has_news
-
-    def _keys(self, prefix: bytes) -> list[bytes]:
-        tables = [node.table for node in self._world.nodes.values()]
-        items = [
-            e for table in tables for p in range(PARTITIONS) for e in table.partition(p).items()
-        ]
-        return sorted({key for key, record in items if key.startswith(prefix) and value_of(record)})
+def _rows_of(table: RowTable, *entries: Entry) -> dict[bytes, bytes]:
+    """Return the rows that a table would have after some entries."""
+    table = table.copy()
+    for chunk in (chunk for entry in entries for chunk in entry.chunks):
+        apply_chunk(table, chunk)
+    return dict(Rows(table).scan(b"", b"\xff"))
