@@ -1,26 +1,27 @@
 """The real senders, leaders and replicas, on a store, disks and a network that do their worst.
 
 Requests take effect at any time, also long after they have failed. Messages are lost, repeated and
-reordered. Nodes stand still, lose power or lose their disks, and the owners change. Each
-transaction that changes a key also appends to a list, so the final list gives the one true order.
+reordered. Links break, the owners change, and nodes stand still, lose power, lose their disks or
+get old ones back. Each transaction that changes a key also appends to a list, so the final list
+gives the one true order.
 """
 
 import random
-from collections import Counter, deque
+from collections import Counter
+from functools import partial
 from heapq import heappop, heappush
 from itertools import count
 from math import inf
 
 import pytest
 
+from chaos._selftest.explore.parts.log_disk import ModelDisk, loaded
 from cluster.core.messages import operations as op
 from cluster.core.replicator.paxos.atomic import Act, AtomicStep, execute_steps
 from cluster.core.types import VALUE_BYTES_MAX
 from cluster.redis.core.commands.answers import decoded
 from cluster.redis.core.ordered.databases import OrderedDatabases
-from cluster.redis.core.ordered.log.entries import Entry, Image
 from cluster.redis.core.ordered.log.owners import DatabaseOwners
-from cluster.redis.core.ordered.log.stored import StoredLog
 from cluster.redis.core.ordered.rows import Rows
 from cluster.redis.core.ordered.runtime.counts import OrderedCounts
 from cluster.redis.core.ordered.runtime.host import OrderedHost
@@ -39,49 +40,6 @@ LIMITS = OrderedLimits(
 WALL_MS = 1_700_000_000_000
 
 
-class Disk:
-    """A `LogDisk` that saves images and entries in order. `saved` outlasts a power cut."""
-
-    failure = ""
-
-    def __init__(self, world, node, saved, report):
-        self.world, self.node, self.saved, self.report = world, node, saved, report
-        self.queue, self.wants_image = deque(), True
-
-    def append(self, entry):
-        self.wants_image |= self.world.rng.random() < 0.1
-        self.add(entry)
-
-    def begin(self, image, *, continues):
-        self.wants_image = False
-        self.add(image)
-
-    def delete(self):
-        self.add(None)
-
-    def add(self, item):
-        self.queue.append(item)
-        self.world.later(self.world.at, self.node(), self.save_next)
-
-    def save_next(self):
-        item = self.queue.popleft()
-        if not isinstance(item, Entry):
-            self.saved.clear()
-        if item is not None:
-            self.saved.append(item)
-            last = item if isinstance(item, Entry) else [item, *item.entries][-1]
-            self.report(last.position)
-        if self.wants_image:
-            self.report(None)
-
-
-def loaded(saved):
-    image, *entries = saved
-    log = StoredLog()
-    log.install(Image(image.origin, image.position, image.table.copy(), [*image.entries, *entries]))
-    return log
-
-
 class World:
     """Nodes, their store, their disks and their network, in simulated time.
 
@@ -98,6 +56,7 @@ class World:
         self.owners = DatabaseOwners(owners, owners)
         self.views = dict.fromkeys(names, self.owners)
         self.logs, self.disks = {name: {} for name in names}, {name: {} for name in names}
+        self.backups, self.broken_links = {}, set()
         for name in names:
             self.restart(name)
 
@@ -107,8 +66,16 @@ class World:
             self.nodes[name].scheduler.close()
 
         def open_disk(database, _, report):
+            def save_next():
+                disk.save_next()
+                if self.rng.random() < 0.1:
+                    disk.compact()
+
             saved = self.disks[name].setdefault(database, [])
-            return Disk(self, lambda: self.nodes[name], saved, report)
+            disk = ModelDisk(
+                saved, report, lambda: self.later(self.at, self.nodes[name], save_next)
+            )
+            return disk
 
         host = OrderedHost(
             node=name,
@@ -116,7 +83,7 @@ class World:
             counts=self.counts,
             rng=random.Random(self.rng.random()),
             clock=lambda: self.now,
-            reachable=[each for each in self.names if each != name],
+            reachable=[each for each in self.names if self.is_linked(name, each)],
             members=lambda: self.names,
             owners=lambda _: self.views[name],
             logs=self.logs[name],
@@ -136,6 +103,33 @@ class World:
     def lose_disk(self, name):
         self.disks[name] = {}
         self.cut_power(name)
+
+    def back_up(self, name):
+        self.backups[name] = [*self.disks[name].get(16, ())]
+
+    def restore(self, name):
+        """Restart a node with the disk that it had at `back_up`."""
+        self.disks[name] = {16: [*self.backups[name]]}
+        self.cut_power(name)
+
+    def is_linked(self, name, peer):
+        return name != peer and frozenset((name, peer)) not in self.broken_links
+
+    def toggle_link(self, first, second):
+        """Break or mend a link. Its nodes notice that a little later, and still reach the store."""
+        self.broken_links ^= {frozenset((first, second))}
+        for name, peer in ((first, second), (second, first)):
+            node = self.nodes[name]
+            self.later(self.at, node, partial(self.notice_link, node, peer))
+
+    def notice_link(self, node, peer):
+        reachable, is_linked = node._host.reachable, self.is_linked(node._host.node, peer)
+        if is_linked and peer not in reachable:
+            reachable.append(peer)
+            node.on_link_changed(peer)
+        elif not is_linked and peer in reachable:
+            reachable.remove(peer)
+            node.on_down(peer)
 
     def is_caught_up(self, name):
         replica = self.nodes[name].replicas.get(16)
@@ -187,7 +181,8 @@ class World:
 
     def deliver(self, sender, receiver, part):
         node = self.nodes[receiver]
-        self.at(node, lambda: node.on_part(sender, part))
+        if self.is_linked(sender, receiver):
+            self.at(node, lambda: node.on_part(sender, part))
 
     def serve(self, node, request):
         """Execute a node's request at the store, and schedule the reply unless it is lost."""
@@ -247,6 +242,13 @@ class World:
         return entry
 
 
+def is_outdated(world, name):
+    """Whether the disk of every other owner shows that a node's backup lacks commits."""
+    others = [world.disks[x].get(16, []) for x in world.owners.everyone if x != name]
+    last = loaded(world.backups.get(name, [])).last
+    return name in world.backups and all(last < loaded(each).applied for each in others)
+
+
 def disturb(world):
     """Draw a fault. An owner loses its copy only while all others have theirs."""
     rng, owners = world.rng, world.owners
@@ -261,6 +263,12 @@ def disturb(world):
             world.cut_power(each)
     elif dice < 0.17 and may_forget:
         world.lose_disk(name)
+    elif dice < 0.25 and may_forget and is_outdated(world, name):
+        world.restore(name)
+    elif 0.25 < dice < 0.35 and world.has_disks:
+        world.back_up(name)
+    elif 0.35 < dice < (0.5 if world.broken_links else 0.39):
+        world.toggle_link(*sorted(next(iter(world.broken_links), rng.sample(world.names, 2))))
     elif owners.current == owners.target:
         if dice > 0.95 and len({*world.views.values()}) == 1:
             target = rng.sample(world.names, len(owners.current))
@@ -291,6 +299,8 @@ def played(seed):
         disturb(world)
         world.run_for(rng.choice([0, 0.005, 0.05, 1.5]))
     world.is_hostile = False
+    for link in [*world.broken_links]:
+        world.toggle_link(*sorted(link))
     world.run_for(40)
     for name in names:
         (world.cut_power if world.has_disks else world.restart)(name)

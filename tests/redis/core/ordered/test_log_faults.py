@@ -1,0 +1,215 @@
+"""Rare orders of events in the replicated log, each played on purpose."""
+
+import pytest
+
+from cluster.redis.core.ordered.chunking import parts_of
+from cluster.redis.core.ordered.log.entries import START
+from cluster.redis.core.ordered.log.follower import HEARTBEAT_S
+from cluster.redis.core.ordered.log.messages import LogCopy, LogStatus
+from cluster.redis.core.ordered.log.replica import RETRY_S
+from cluster.redis.core.ordered.log.stored import StoredLog
+from cluster.redis.core.ordered.rows import Rows
+from cluster.redis.core.ordered.runtime.memory import RowMemory
+from tests.redis.core.ordered import test_hostile_store as hostile
+
+
+class World(hostile.World):
+    """A friendly world in which n1 leads, and n1 and n2 are the members.
+
+    `sent` has the sender, the receiver and each message. `is_lost` selects those that are dropped.
+    The nodes in `overrun` have too little memory.
+    """
+
+    def __init__(self, **options):
+        self.sent, self.is_lost, self.overrun = [], lambda *_: False, set()
+        super().__init__(0, **options)
+        self.is_hostile = False
+        self.toggle_link("n1", "n3")
+        self.run_for(0.1)
+        assert self.call("n1", b"set", b"a", b"1") == "OK"
+        self.toggle_link("n1", "n3")
+        self.run_for(1)
+        assert self.replica("n1").members == ("n1", "n2")
+
+    def restart(self, name):
+        self.host_options["memory"] = RowMemory(is_overrun=lambda: name in self.overrun)
+        super().restart(name)
+        outbox = self.nodes[name]._host.outbox
+        send = outbox.send
+
+        def watched(receiver, database, message):
+            self.sent.append((name, receiver, message))
+            if not self.is_lost(name, receiver, message):
+                send(receiver, database, message)
+
+        outbox.send = watched
+
+    def call(self, name, *command):
+        entry = self.submit(name, list(command))
+        while "ending" not in entry:
+            self.run_for(0.01)
+        return entry["answers"][0]
+
+    def replica(self, name):
+        return self.nodes[name].replicas[16]
+
+    def rows(self, name):
+        return dict(Rows(self.replica(name).log.table).scan(b"", b"\xff"))
+
+    def inject(self, sender, receiver, message):
+        for part in parts_of(16, message):
+            self.deliver(sender, receiver, part)
+
+    def fill(self):
+        """Write so much that a copy has many parts, and an owner that misses it needs one."""
+        for number in range(20):
+            self.call("n1", b"set", b"%d" % number, bytes(1900))
+
+
+def is_copy(_sender, _receiver, message):
+    return isinstance(message, LogCopy)
+
+
+def test_a_member_with_an_old_disk_does_not_lead_while_another_has_more():
+    world = World(has_disks=True)
+    world.back_up("n2")
+    world.call("n1", b"set", b"a", b"2")
+    world.restore("n2")
+    world.cut_power("n1")
+    world.cut_power("n3")
+    assert world.call("n2", b"get", b"a") == b"2"
+
+
+def test_a_restarted_member_waits_for_a_slow_one_that_may_have_more():
+    world = World(has_disks=True)
+    world.back_up("n2")
+    world.call("n1", b"set", b"a", b"2")
+    world.restore("n2")
+    world.cut_power("n1")
+    world.cut_power("n3")
+    world.still_until["n1"] = world.now + 0.5
+    world.nodes["n2"].sender(16).route.lead_instead("n1")
+    assert world.call("n2", b"get", b"a") == b"2"
+
+
+def test_a_late_copy_does_not_replace_the_log_of_a_member():
+    """n3 seems to need a copy, but then catches up from entries that were delayed."""
+    world = World()
+    world.is_lost = lambda _, receiver, message: (
+        receiver == "n3" and (isinstance(message, LogCopy) or bool(getattr(message, "pieces", ())))
+    )
+    world.call("n1", b"set", b"a", b"2")
+    world.run_for(0.2)
+    entries = [x for _, to, x in world.sent if to == "n3" and getattr(x, "pieces", ())][-1]
+    world.replica("n1").log.trim(entries.committed, 0)
+    world.run_for(0.2)
+    late_copy = [each[2] for each in world.sent if is_copy(*each)][-1]
+    world.inject("n1", "n3", entries)
+    world.run_for(0.5)
+    world.is_lost = lambda _, receiver, __: receiver == "n2"
+    world.call("n1", b"set", b"a", b"3")
+    assert world.replica("n1").members == ("n1", "n3")
+    world.inject("n1", "n3", late_copy)
+    assert world.replica("n3").log.last == world.replica("n1").log.last
+
+
+def test_a_copy_begins_again_if_its_receiver_has_dropped_it_unnoticed():
+    world = World()
+    world.fill()
+    world.lose_disk("n3")
+    while world.replica("n3")._copied[1] < 2 if 16 in world.nodes["n3"].replicas else True:
+        world.run_for(0.001)
+    world.overrun.add("n3")
+    world.is_lost = lambda _, __, message: isinstance(message, LogStatus) and message.is_overrun
+    world.run_for(1)
+    world.overrun.clear()
+    world.run_for(RETRY_S + 2)
+    assert world.rows("n3") == world.rows("n1")
+
+
+def test_a_leader_keeps_no_image_for_an_owner_that_it_cannot_reach():
+    world = World()
+    world.is_lost = is_copy
+    world.lose_disk("n3")
+    world.run_for(HEARTBEAT_S + 0.1)
+    follower = world.nodes["n1"].sender(16).leader.replication.followers["n3"]
+    assert follower.copy is not None
+    world.toggle_link("n1", "n3")
+    world.run_for(0.1)
+    assert follower.copy is None
+
+
+def test_a_member_with_too_little_memory_keeps_its_rows_when_a_term_begins():
+    world = World()
+    world.overrun.add("n2")
+    world.run_for(HEARTBEAT_S + 0.1)
+    last = world.replica("n2").log.last
+    world.restart("n1")
+    world.nodes["n2"].sender(16).checks.cancel_scheduled()
+    world.run_for(RETRY_S)
+    world.is_lost = lambda _, receiver, __: receiver == "n3"  # so n2 stays a member
+    world.submit("n1", [b"get", b"a"])
+    world.run_for(0.5)
+    assert world.replica("n2").promised > last.term
+    assert world.replica("n2").log.last == last
+
+
+def test_a_replaced_leader_does_not_send_the_log_that_its_successor_has_emptied():
+    world = World()
+    replica = world.replica("n1")
+    world.serve = lambda *_: None  # its term cannot end while it waits for the register
+    world.is_lost = lambda _, receiver, __: receiver == "n2"
+    world.submit("n1", [b"set", b"a", b"2"])
+    world.run_for(0.2)
+    first_part = LogCopy(
+        replica.promised + 1, replica.log.origin, 1, replica.life, 1, 0, False, START, (), (), False
+    )
+    world.inject("n2", "n1", first_part)
+    world.run_for(1.5)
+    assert world.replica("n3").log.origin
+
+
+def test_an_owner_does_not_keep_the_first_rows_of_a_leader_that_never_committed(monkeypatch):
+    """They differ if a database of an earlier release is flushed during its conversion."""
+    world = hostile.World(0)
+    world.is_hostile, install = False, StoredLog.install
+
+    def with_first_rows(log, image):
+        if image.origin and log is world.logs["n1"].get(16) and not image.table.row_count:
+            image.table.change({b"old": b"row"})
+        install(log, image)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(StoredLog, "install", with_first_rows)
+        world.submit("n1", [b"get", b"a"])
+        while not any(16 in world.logs[x] and world.logs[x][16].origin for x in ("n2", "n3")):
+            world.run_for(0.001)
+    world.restart("n1")
+    world.submit("n1", [b"get", b"a"])
+    world.run_for(5)
+    assert world.history[-1]["answers"] == [None]
+    assert [world.logs[name][16].table.get(b"old") for name in world.names] == [None] * 3
+
+
+class Crash(Exception):
+    pass
+
+
+@pytest.mark.parametrize("pauses", range(3))
+def test_a_flush_is_taken_back_if_the_actor_crashes_at_any_pause_while_it_is_kept(pauses):
+    log = StoredLog()
+    log.table.change({b"a": b"1", b"b": b"1"})
+    rows, calls = log.lend(), iter(range(3))
+    rows.put(b"a", b"2")
+    rows.clear()
+    rows.put(b"c", bytes(2000))
+
+    def pause():
+        if next(calls) == pauses:
+            raise Crash
+
+    with pytest.raises(Crash), rows.held(pause, -1):
+        rows.keep()
+    for _ in log.taking_back():
+        pass
+    assert dict(Rows(log.table).scan(b"", b"\xff")) == {b"a": b"1", b"b": b"1"}
