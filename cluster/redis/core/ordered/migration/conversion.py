@@ -109,8 +109,8 @@ class Conversion:
                 reader.step((yield from self._load(reader.wanted())))
             except UnpackError as error:
                 raise _RefusedError(
-                    f"a part of this database is lost ({error}): empty it with FLUSHDB, and import "
-                    "a backup if you have one"
+                    f"a part of this database is lost ({error}). To use it again, or to import a "
+                    "backup, empty it with FLUSHDB"
                 ) from None
             if not dropped_bytes:
                 host.note_rows(self._database, table.memory_bytes)

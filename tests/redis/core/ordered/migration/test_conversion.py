@@ -1,0 +1,278 @@
+"""Simulated nodes convert pages into logs, whatever interrupts them."""
+
+import random
+from contextlib import contextmanager
+from itertools import batched, count
+from unittest.mock import patch
+
+import pytest
+import trio
+
+from actors.testing import virtual
+from cluster.core.messages.operations import Atomic, AtomicKind
+from cluster.core.reserved_keys import DATABASES, register_key
+from cluster.core.storage import record as rec
+from cluster.core.types import Level
+from cluster.redis.core.ordered.commands import layout
+from cluster.redis.core.ordered.log.messages import LogCopy
+from cluster.redis.core.ordered.log.register import registration_of
+from cluster.redis.core.ordered.migration.old_pages import page_keys, page_prefix
+from cluster.redis.core.ordered.migration.page_store import RECHECK_S
+from cluster.redis.core.ordered.runtime.host import OrderedOutbox
+from cluster.redis.core.ordered.runtime.scheduler import NodeScheduler
+from cluster.redis.ordered.actor import OrderedActor
+from tests.cli.backups.test_backup import run
+from tests.cluster.kit.memory_cluster import empty_cluster, memory_cluster
+from tests.cluster.kit.reserved_session import ReservedSession, failure_of
+from tests.redis.core.ordered.migration.old_writer import old_register, old_tree
+from tests.redis.port.ports import say
+
+pytestmark = pytest.mark.slow
+
+PORT = {"resp": "0.0.0.0:6379"}
+OPTIONS = {**PORT, "data_dir": "disk"}
+MIB = 1 << 20
+CONVERTED = "was converted to a log"
+
+
+class OldDatabase:
+    """A database of release 0.10.0 with the strings `k0`, `k1` and so on; the last is in the tail."""
+
+    def __init__(self, cluster, number=16, keys=30, value_bytes=10):
+        self.cluster, self.number = cluster, number
+        self.values = {f"k{at}": f"{at:{value_bytes}}" for at in range(keys)}
+        rows = dict(map(self._row, self.values.items()))
+        tail = dict([rows.popitem()]) | {layout.KEY_COUNT: layout.number_bytes(keys)}
+        root, pages = old_tree(rows, 8)
+        pages[b"leaked page.\0\0\0\1"] = b"unused"
+        self.pages = {page_keys(page_prefix(number), x)[0]: page for x, page in pages.items()}
+        self.head = old_register(root, tail, leader="gone")
+
+    @staticmethod
+    def _row(item):
+        key, value = map(str.encode, item)
+        return layout.KEY + layout.digest_of(key), layout.HEAD.pack(b"s", 0, len(key)) + key + value
+
+    def _session(self):
+        return ReservedSession(self.cluster, self.cluster.names[0])
+
+    async def store(self, lost=()):
+        session = self._session()
+        for key, page in self.pages.items():
+            assert key in lost or await session.write([key], page) is None
+        add = [register_key(self.number)], AtomicKind.ADD, [bytes([rec.BYTES]) + self.head], [b""]
+        assert failure_of(await session.ask(Atomic, Level.LINEARIZABLE, *add)) is None
+
+    async def register(self):
+        return (await self._session().read([register_key(self.number)]))[0]
+
+    async def stored_pages(self):
+        found = {}
+        for keys in batched(self.pages, 10, strict=False):
+            found |= zip(keys, await self._session().read([*keys]), strict=True)
+        return {key: page for key, page in found.items() if page}
+
+    async def ask(self, line, node="n1"):
+        async with self.cluster.redis_link("c1", tuple) as link:
+            await link.open(node)
+            return await say(link, f"SELECT {self.number}", line)
+
+    async def assert_whole(self, node="n1"):
+        assert await self.ask(f"MGET {' '.join(self.values)}", node) == [*self.values.values()]
+
+    async def assert_unchanged(self, lost=()):
+        """Release 0.10.0 would find what it has left, apart from the leader."""
+        assert (await self.register())[64:] == self.head[64:]
+        assert await self.stored_pages() == {x: self.pages[x] for x in self.pages.keys() - {*lost}}
+
+    async def wait_until_finished(self):
+        with trio.fail_after(5 * RECHECK_S):
+            while registration_of(await self.register()).old_head:  # noqa: ASYNC110
+                await trio.sleep(1)
+        assert await self.stored_pages() == {}
+
+
+async def restart(cluster, names, **options):
+    for name in names:
+        cluster.kill(name)
+    for name in names:
+        await cluster.start(name, seeds=("n1", "n2", "n3"), **options)
+    await cluster.serving()
+
+
+@contextmanager
+def step_reached(database, number):
+    """Yield an event for a database's n-th request to the store, or copy of its rows."""
+    reached, steps = trio.Event(), count()
+    add_request, send = NodeScheduler.add_request, OrderedOutbox.send
+    prefixes = page_prefix(database), register_key(database)
+
+    def note(is_step):
+        if is_step and next(steps) == number:
+            reached.set()
+
+    def noting_request(self, scheduler, flow, request):
+        keys = getattr(request, "keys", None) or [getattr(request, "prefix", b"")]
+        is_register_read = keys[0] == prefixes[1] and not isinstance(request, Atomic)
+        note(keys[0].startswith(prefixes) and not is_register_read)
+        add_request(self, scheduler, flow, request)
+
+    def noting_copy(self, node, of, message):
+        note(of == database and isinstance(message, LogCopy))
+        send(self, node, of, message)
+
+    with (
+        patch.object(NodeScheduler, "add_request", noting_request),
+        patch.object(OrderedOutbox, "send", noting_copy),
+    ):
+        yield reached
+
+
+async def interrupt(old, step, rng, *, is_power_cut):
+    """Convert a database, and crash at a step. Returns False if there are fewer steps."""
+    cluster, answers = old.cluster, []
+
+    async def convert():
+        answers.append(await old.ask("INCR counter"))
+        await old.wait_until_finished()
+        nursery.cancel_scope.cancel()
+
+    with step_reached(old.number, step) as reached:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(convert)
+            await reached.wait()
+            await trio.sleep(rng.choice([0, 0.002, 0.01]) * rng.random())
+            nursery.cancel_scope.cancel()
+    cluster.network.kill("c1")
+    await restart(cluster, cluster.names if is_power_cut else ["n1"], **OPTIONS)
+    await old.assert_whole("n2")
+    assert await old.ask("GET counter") in (["1"] if answers == [1] else ["1", None])
+    return reached.is_set()
+
+
+@pytest.mark.parametrize(
+    ("seed", "is_power_cut"),
+    [
+        (0, True),
+        *(pytest.param(x, x % 2 == 0, marks=pytest.mark.nightly) for x in range(1, 8)),
+    ],
+)
+@virtual()
+async def test_a_crash_at_any_step_loses_nothing(seed, is_power_cut):
+    rng, databases = random.Random(seed), []
+    with patch("cluster.redis.core.ordered.migration.page_store.RECHECK_S", 1.0):
+        async with memory_cluster(3, seed=seed, **OPTIONS) as cluster:
+            for step, number in enumerate(DATABASES):
+                databases.append(OldDatabase(cluster, number))
+                await databases[-1].store()
+                if not await interrupt(databases[-1], step, rng, is_power_cut=is_power_cut):
+                    break
+            assert 10 < len(databases) < len(DATABASES), "all steps were interrupted"
+            for old in databases:
+                await old.wait_until_finished()
+            await restart(cluster, cluster.names, **OPTIONS)
+            for old in databases:
+                await old.assert_whole()
+
+
+@virtual()
+async def test_a_database_without_clients_is_converted_and_returning_pages_are_removed():
+    async with memory_cluster(3, **OPTIONS) as cluster:
+        old = OldDatabase(cluster)
+        await old.store()
+        cluster.kill("n3")
+        await trio.sleep(3 * RECHECK_S)
+        assert cluster.logged(CONVERTED)
+        assert await old.stored_pages() == {}
+        assert await ReservedSession(cluster, "n1").write([min(old.pages)]) is None
+        await cluster.start("n3", seeds=("n1",), **OPTIONS)
+        await old.wait_until_finished()
+        await old.assert_whole("n3")
+
+
+@virtual()
+async def test_clients_wait_for_a_slow_conversion():
+    async with memory_cluster(3, **OPTIONS) as cluster:
+        old = OldDatabase(cluster, keys=200)
+        await old.store()
+        answers, began = [], trio.current_time()
+
+        async def increment(node):
+            async with cluster.redis_link(f"client-of-{node}", tuple) as link:
+                await link.open(node)
+                answers.append(await say(link, "SELECT 16", "INCR counter"))
+
+        with (
+            patch("cluster.redis.core.ordered.migration.old_pages.STEP_ROWS", 1),
+            patch("cluster.redis.core.ordered.runtime.scheduler.PAUSE_S", 0.7),
+        ):
+            async with trio.open_nursery() as nursery:
+                for node in cluster.names:
+                    nursery.start_soon(increment, node)
+        assert trio.current_time() - began > 20
+        assert sorted(answers) == [1, 2, 3]
+
+
+@virtual()
+async def test_a_database_with_a_lost_page_is_refused_until_flushdb():
+    async with memory_cluster(3, **OPTIONS) as cluster:
+        old = OldDatabase(cluster)
+        lost = [min(old.pages)]
+        await old.store(lost)
+        for node in cluster.names:
+            assert "a part of this database is lost" in str(await old.ask("GET k1", node))
+            assert "FLUSHDB: nothing was done" in str(await old.ask("SET new 1", node))
+        await trio.sleep(30)
+        await old.assert_unchanged(lost)
+        assert await old.ask("FLUSHDB", "n2") == "OK"
+        assert [await old.ask("DBSIZE"), await old.ask("INCR new")] == [0, 1]
+        await old.wait_until_finished()
+
+
+@virtual()
+async def test_a_database_that_does_not_fit_an_owner_is_kept_and_can_be_exported(tmp_path):
+    async with empty_cluster() as cluster:
+        await cluster.found(5, **OPTIONS, memory_max_bytes=4 * MIB)
+        old = OldDatabase(cluster, keys=450, value_bytes=10_000)
+        await old.store()
+        needs = "needs 5 MiB of memory on each owner"
+        for node in cluster.names:
+            assert needs in str(await old.ask("GET k1", node))
+        doctor = await run(cluster, "doctor")
+        assert doctor.code != 0
+        assert needs in " ".join(doctor.out.split())
+        exported = await run(cluster, "export", tmp_path / "backup")
+        assert (exported.code, exported.err) == (0, "")
+        await old.assert_unchanged()
+
+        for name in cluster.names:
+            await restart(cluster, [name], **OPTIONS, memory_max_bytes=6 * MIB)
+        await trio.sleep(5)
+        assert await old.ask("GET k1") == old.values["k1"]
+    async with memory_cluster(1, **PORT) as old.cluster:
+        assert (await run(old.cluster, "import", tmp_path / "backup")).code == 0
+        await old.assert_whole()
+
+
+@pytest.mark.parametrize("eviction", ["lfu", "none"])
+@virtual()
+async def test_pages_that_wait_for_removal_do_not_make_a_database_full(eviction):
+    async with memory_cluster(3, **OPTIONS, memory_max_bytes=4 * MIB, eviction=eviction) as cluster:
+        old = OldDatabase(cluster, keys=290, value_bytes=10_000)
+        await old.store()
+        assert await old.ask("RPUSH queue task") == 1
+        await old.assert_whole()
+
+
+@virtual()
+async def test_old_nodes_that_refuse_to_lead_delay_the_conversion_for_a_few_seconds():
+    async with memory_cluster(3, **PORT) as cluster:
+        await restart(cluster, ["n3"])  # without a Redis port
+        old = OldDatabase(cluster)
+        await old.store()
+        with patch.object(OrderedActor, "_old_peers", lambda self: {"n3"} & {*self._reachable}):
+            await restart(cluster, ["n1"], **PORT)
+            assert "nothing was done" in str(await old.ask("GET k1"))
+            await old.assert_unchanged()
+            await trio.sleep(5)
+            await old.assert_whole()
