@@ -84,6 +84,11 @@ def check_ordered(situation: Situation, answer: Answer) -> Finding:
 
 def _of_data(situation: Situation, rows: Sequence[Mapping[str, Any]]) -> Iterator[_Problem]:
     """Yield the databases that have lost rows, or may have lost commits in the last day."""
+    if kept := [each for each in rows if "old_head" in each and not situation.is_broken]:
+        labels = ", ".join(database_label(each["database"]) for each in kept)
+        advice = "wait for its conversion, or see docs/operating/upgrading.md#ordered-databases"
+        headline = f"Ordered database {labels} still has the format of release 0.10.0"
+        yield _Problem(headline, named(map(database_text, kept)), advice)
     if damaged := [each for each in rows if each.get("is_damaged")]:
         labels = ", ".join(database_label(each["database"]) for each in damaged)
         advice = (

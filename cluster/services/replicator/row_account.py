@@ -39,6 +39,9 @@ class RowAccount:
         limit = self._replicas.memory_limit
         was_full = self._is_full
         self._is_full = limit is not None and not limit.has_room_for_rows()
+        if self._is_full and self._replicas.table.page_bytes:
+            # After a conversion, a database is stored twice until its pages have been removed.
+            self._is_full = not (self.room_bytes() and self.free_bytes())
         if limit is None or not self._is_full:
             return False
         limit.refusals.value += not was_full  # leaders count the commands that they refuse

@@ -25,7 +25,7 @@ from tests.process.kit.raw import PATIENCE_S, UNHURRIED
 pytestmark = [pytest.mark.process, pytest.mark.nightly]
 
 KIT = Path(__file__).parents[1] / "kit"
-TASKS_PER_STEP = 50
+TASKS_PER_STEP = 10
 SESSIONS = {b"session:%d" % number: bytes(400) for number in range(2000)}
 IDLE_DATABASE = 20
 

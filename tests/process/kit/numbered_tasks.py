@@ -7,12 +7,13 @@ As a program, it sends tasks until its input ends, and prints the number of each
 import os
 import select
 import sys
-from itertools import count
 from pathlib import Path
 
 from celery import Celery
 
 PAUSE_S = 0.02
+BACKLOG_MAX = 50
+RAN = Path(os.environ["RAN_PATH"])
 
 app = Celery(
     broker=";".join(f"sentinel://{each}/0" for each in os.environ["SENTINELS"].split(",")),
@@ -27,13 +28,14 @@ app = Celery(
 
 @app.task(name="note")
 def note(number):
-    with Path(os.environ["RAN_PATH"]).open("a") as file:
+    with RAN.open("a") as file:
         file.write(f"{number}\n")
 
 
 if __name__ == "__main__":
-    for number in count():
-        note.delay(number)
-        print(number, flush=True)  # noqa: T201
-        if select.select([sys.stdin], [], [], PAUSE_S)[0]:
-            break
+    sent = 0
+    while not select.select([sys.stdin], [], [], PAUSE_S)[0]:
+        if sent < RAN.read_text().count("\n") + BACKLOG_MAX:
+            note.delay(sent)
+            print(sent, flush=True)  # noqa: T201
+            sent += 1

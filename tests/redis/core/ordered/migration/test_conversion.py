@@ -3,7 +3,7 @@
 import random
 from contextlib import contextmanager
 from itertools import batched, count
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import pytest
 import trio
@@ -14,6 +14,7 @@ from cluster.core.reserved_keys import DATABASES, register_key
 from cluster.core.storage import record as rec
 from cluster.core.types import Level
 from cluster.redis.core.ordered.commands import layout
+from cluster.redis.core.ordered.databases import OrderedDatabases
 from cluster.redis.core.ordered.log.messages import LogCopy
 from cluster.redis.core.ordered.log.register import registration_of
 from cluster.redis.core.ordered.migration.old_pages import page_keys, page_prefix
@@ -264,13 +265,28 @@ async def test_pages_that_wait_for_removal_do_not_make_a_database_full(eviction)
         await old.assert_whole()
 
 
+@contextmanager
+def as_old_node_without_port(name):
+    """Make a node's peers take it for release 0.10.0, and let it ignore them."""
+    sender = OrderedDatabases.sender
+
+    def sender_unless_old(self, database):
+        return Mock() if self._host.node == name else sender(self, database)
+
+    with (
+        patch.object(OrderedActor, "_old_peers", lambda self: {name} & {*self._reachable}),
+        patch.object(OrderedDatabases, "sender", sender_unless_old),
+    ):
+        yield
+
+
 @virtual()
 async def test_old_nodes_that_refuse_to_lead_delay_the_conversion_for_a_few_seconds():
     async with memory_cluster(3, **PORT) as cluster:
         await restart(cluster, ["n3"])  # without a Redis port
         old = OldDatabase(cluster)
         await old.store()
-        with patch.object(OrderedActor, "_old_peers", lambda self: {"n3"} & {*self._reachable}):
+        with as_old_node_without_port("n3"):
             await restart(cluster, ["n1"], **PORT)
             assert "nothing was done" in str(await old.ask("GET k1"))
             await old.assert_unchanged()
