@@ -241,7 +241,7 @@ async def test_a_database_that_does_not_fit_an_owner_is_kept_and_can_be_exported
             assert needs in str(await old.ask("GET k1", node))
         doctor = await run(cluster, "doctor")
         assert doctor.code != 0
-        assert needs in " ".join(doctor.out.split())
+        assert needs in " ".join(doctor.out.decode().split())
         exported = await run(cluster, "export", tmp_path / "backup")
         assert (exported.code, exported.err) == (0, "")
         await old.assert_unchanged()
