@@ -351,7 +351,8 @@ class Replication:
         if before and (before.received != status.received and status.received[1]):
             self._extend(0)
         if node in self._urgent:
-            if status.saved == status.last:
+            was_saved = before and before.number >= follower.traced and before.saved == status.last
+            if status.saved == status.last and not was_saved:
                 self._trace("answer", "ok", follower)
             self._scheduler.nudge()
         self._shared = min(
