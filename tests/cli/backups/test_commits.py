@@ -98,7 +98,7 @@ def test_random_snapshots_restore_an_exact_commit_or_report_that_they_cannot(see
 @pytest.mark.slow
 @virtual()
 async def test_a_busy_database_is_restored_although_its_logs_were_compacted(tmp_path, monkeypatch):
-    limits = writer.WriterLimits(segment_bytes=0, portion_bytes=2000)
+    limits = writer.WriterLimits(segment_bytes=1000, portion_bytes=2000)
     monkeypatch.setattr(writer, "WriterLimits", lambda: limits)
     looks = [
         *(each for each in LOOKS if each[0] not in ("xadd", "dbsize")),

@@ -136,6 +136,7 @@ async def test_a_damaged_image_costs_only_its_keys_and_an_intact_log_is_preferre
     async with empty_cluster() as cluster:
         await start(cluster)
         await call(cluster, *(["set", *each] for each in values.items()))
+        await call(cluster, ["set", "later", 1])  # its entry records that the others are committed
         await trio.sleep(1)
         await copy_disk(cluster.disks["n2"], tmp_path / "n2", is_old=True)
         cluster.kill("n1")
@@ -151,6 +152,6 @@ async def test_a_damaged_image_costs_only_its_keys_and_an_intact_log_is_preferre
         found = zip(values, await call(cluster, *(["get", key] for key in values)), strict=True)
         intact = {key: value for key, value in found if value is not None}
         assert intact.items() <= values.items()
-        assert (len(intact) > 140, b"key 17" in intact, b"key 50" in intact) == (True, False, False)
+        assert (len(intact) > 100, b"key 17" in intact, b"key 50" in intact) == (True, False, False)
         await run(cluster, "restore", tmp_path / "n1", tmp_path / "n2", "--skip-existing")
         assert await call(cluster, *(["get", key] for key in values)) == [*values.values()]

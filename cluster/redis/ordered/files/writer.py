@@ -326,7 +326,7 @@ class LogWriter:
         series.sizes[number] = size_bytes = at + len(data)
         self._is_sealed = contents[0] is SEAL
         has_news = contents[0][0] == Kind.CHUNK
-        if generation.contents is not None:
+        if had_image := generation.contents is not None:
             has_news |= self._note_progress(generation, contents)
         if generation is not self._current:
             return
@@ -336,8 +336,7 @@ class LogWriter:
         if (
             size_bytes > self._limits.segment_bytes
             and size_bytes > GROWTH * series.log.table.memory_bytes
-            and generation.contents is None
-            and not (self._next or self.wants_image)
+            and not (had_image or self._next or self.wants_image)
         ):
             self._want_image()
 
