@@ -41,12 +41,17 @@ async def ordered_parts(
         database = row["database"]
         if not may_have(database, prefix):
             continue
-        if "old_head" in row and (old := await fetch_old_table(control, database, row["old_head"])):
-            # Keys that have expired stay in the file, and an import skips them.
-            for part in table_parts(database, old, prefix, wall_ms=0):
-                yield part
-            continue
         damage = row["error"] if row.get("is_damaged") else ""
+        if "old_head" in row:
+            if old := await fetch_old_table(control, database, row["old_head"]):
+                # Keys that have expired stay in the file, and an import skips them.
+                for part in table_parts(database, old, prefix, wall_ms=0):
+                    yield part
+                continue
+            # Pages are lost, unless a conversion has ended meanwhile and has removed them.
+            again = (await retry(partial(control, "databases")))["databases"]
+            if any(each["database"] == database and "old_head" in each for each in again):
+                damage = f"some pages of ordered database {database} cannot be read: {row['error']}"
         if not damage:
             pages = export_pages(control, database, prefix, retry, node=found["node"])
             try:
