@@ -107,7 +107,7 @@ class OrderedTopics:
             return None
         label = f"ordered database {database_label(database)}"
         if old_node := used.old_reader(database):
-            raise Unavailable(f"{label} is not upgraded yet: until it is, ask {old_node} instead")
+            raise Unavailable(f"{label} can be read only through {old_node} until that is upgraded")
         run = RunTransaction(database, Transaction([query], TransactionKind.INSPECT))
         outcome = await ask(ordered_ref(self._node), run, timeout_s)
         if outcome.ending is not Ending.DONE:
@@ -134,14 +134,15 @@ class OrderedTopics:
             is_seen = seen_by(given.asker, database, b"")
             seen = [(index, key) for index, key in enumerate(keys) if is_seen(key)]
             left_s = max(0.0, deadline - trio.current_time())
+            found, old_node = used.registrations[database], used.old_reader(database)
             try:
-                if old_node := used.old_reader(database):
-                    row = await self._old_row(old_node, database, seen, left_s, checks=checks)
+                if old_node and not seen:  # it cannot find keys
+                    row = await self._old_row(old_node, database, left_s, checks=checks)
                 else:
                     row = await self._inspect(used, database, Query.SUMMARY.command(seen), left_s)
             except ClusterError as error:
                 row = {"error": str(error), "is_damaged": error.detail == FailureDetail.LASTING}
-                if not (found := used.registrations[database]).members and found.old_head:
+                if found.old_head and not (found.members or old_node):
                     row |= {"is_damaged": False, "old_head": commit_hash(found.old_head)}
             rows[database] = {"database": database, **row}
 
@@ -151,23 +152,14 @@ class OrderedTopics:
         return {"node": self._node.node_id, "databases": [rows[each] for each in sorted(rows)]}
 
     async def _old_row(
-        self,
-        old_node: NodeId,
-        database: int,
-        seen: list[tuple[int, bytes]],
-        timeout_s: float,
-        *,
-        checks: bool,
+        self, old_node: NodeId, database: int, timeout_s: float, *, checks: bool
     ) -> dict[str, Any]:
         """The row of a database as a node of release 0.10.0 reports it."""
-        arguments: dict[str, Any] = {"check": checks}
-        if seen:
-            arguments["find"] = b",".join(base64.b64encode(key) for _, key in seen).decode()
-        body = await self._forward(old_node, "databases", arguments, timeout_s)
+        body = await self._forward(old_node, "databases", {"check": checks}, timeout_s)
         rows = {each["database"]: each for each in body["databases"]}
-        if (row := rows.get(database)) is None:
+        if database not in rows:
             raise Unavailable(f"{old_node} does not know ordered database {database} yet")
-        return dict(row, found=seen[row["found"]][0]) if "found" in row else dict(row)
+        return dict(rows[database])
 
     async def _export(self, given: Arguments, timeout_s: float) -> Any:
         """The next `pieces` of a `database`, of the keys whose names have a `prefix`.
