@@ -1,9 +1,11 @@
-"""Nodes of this release and the last lead for each other."""
+"""Nodes of the last release lead for upgraded ones, until the last of them has stopped."""
 
 import random
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 
 import pytest
+import redis
 import trio
 
 from cluster.launch import launch_cluster
@@ -22,6 +24,7 @@ pytestmark = [pytest.mark.process, pytest.mark.nightly]
 
 SIZES = 256, 257, 512, 513, 100_000
 """Around the sizes from which the releases give a string a row of its own, and a large answer."""
+PORT = "--resp", "127.0.0.1:0"
 TASK = bytes(1000)
 TASKS = 50
 COLLECTIONS = 2
@@ -29,7 +32,7 @@ PROLONG = "redis.call('EXPIRE', KEYS[1], 600) return redis.call('GET', KEYS[1])"
 
 
 def use_scripts(first, second):
-    """Each node leads a database, in which the other one repeats a script."""
+    """Each node creates a database, in which the other one repeats a script."""
     for database, (leader, other) in {17: (first, second), 18: (second, first)}.items():
         with redis_at(leader, database) as leading, redis_at(other, database) as own:
             leading.set("n", 0)
@@ -88,39 +91,65 @@ def change_collections(node, elements, fields):
         assert client.lpop("list") == elements.pop(0)
 
 
-def takeovers(node):
-    return node.log_path.read_text().count("this node leads ordered database 16")
+def is_converted(cluster):
+    return any("16 was converted to a log" in node.log_path.read_text() for node in cluster.nodes)
 
 
-@pytest.mark.parametrize("first", ["last", "this"])
-async def test_each_release_leads_for_the_other_and_reads_what_that_has_stored(tmp_path, first):
-    lay_out(tmp_path, LAST_RELEASE)
-    for node_id in ("n1",) if first == "this" else ("n2", "n3"):
-        install(ROOT, tmp_path, node_id)
-    command = (*python_with(tmp_path / "{node}"), "-m", "cluster.node")
-    options = (*UNHURRIED, "--resp", "127.0.0.1:0")
+def mixed_cluster(folder, **options):
+    """Start n1 with this release, and n2 and n3 with the last one."""
+    lay_out(folder, LAST_RELEASE)
+    install(ROOT, folder, "n1")
+    command = (*python_with(folder / "{node}"), "-m", "cluster.node")
+    disk = "--data-dir", str(folder / "{node}-data")
+    return launch_cluster(
+        3, options=(*UNHURRIED, *disk), command=command, log_dir=folder / "logs", **options
+    )
+
+
+async def upgrade(node, folder):
+    await node.kill()
+    install(ROOT, folder, node.id)
+    await node.restart()
+
+
+async def test_the_last_release_leads_until_its_last_node_is_killed(tmp_path):
     strings = {b"s%d" % size: bytes(size) for size in SIZES}
     elements, fields = [], {}
-    logs = tmp_path / "logs"
-    async with launch_cluster(3, options=options, command=command, log_dir=logs) as cluster:
-        leader, *others = cluster.nodes
-        with redis_at(leader, 16) as client:
-            client.mset(strings)
+
+    async def use_all_nodes():
         for node in cluster.nodes:
             await trio.to_thread.run_sync(change_collections, node, elements, fields)
             await trio.to_thread.run_sync(read_and_change, node, strings)
-        assert [*map(takeovers, cluster.nodes)] == [1, 0, 0]
-        await trio.to_thread.run_sync(use_scripts, leader, others[0])
 
-        await trio.to_thread.run_sync(work_under_load, leader)
-        await leader.kill()
-        await trio.to_thread.run_sync(take_all_work, others[0])
-        await trio.to_thread.run_sync(read_and_change, others[0], strings)
-        for _ in range(2):
-            await trio.to_thread.run_sync(change_collections, others[0], elements, fields)
-        await leader.restart()
-        await trio.to_thread.run_sync(read_and_change, leader, strings)
-        assert takeovers(leader) == 1, "the other release leads now"
+    async with mixed_cluster(tmp_path, own_options=[PORT] * 3) as cluster:
+        first, second, third = cluster.nodes
+        with redis_at(first, 16) as client:
+            client.mset(strings)
+        await use_all_nodes()
+        await trio.to_thread.run_sync(use_scripts, first, second)
+        await upgrade(second, tmp_path)
+        await use_all_nodes()
+        await trio.to_thread.run_sync(work_under_load, first)
+        assert not is_converted(cluster)
+
+        await upgrade(third, tmp_path)
+        await trio.to_thread.run_sync(take_all_work, second)
+        await use_all_nodes()
+        assert is_converted(cluster)
     for node in cluster.nodes:
         assert "Traceback" not in node.log_path.read_text()
         assert " has sent " not in node.log_path.read_text(), "a message was not understood"
+
+
+async def test_a_last_old_node_without_a_redis_port_does_not_hold_up_the_conversion(tmp_path):
+    def has_task():
+        with suppress(redis.exceptions.ClusterError), redis_at(first, 16) as client:
+            return client.lrange("tasks", 0, -1) == [TASK]
+
+    async with mixed_cluster(tmp_path, own_options=[PORT, PORT, ()]) as cluster:
+        first, second, _ = cluster.nodes
+        with redis_at(first, 16) as client:
+            client.rpush("tasks", TASK)
+        await upgrade(second, tmp_path)
+        await trio.to_thread.run_sync(wait_for, has_task)
+        assert is_converted(cluster)

@@ -133,9 +133,9 @@ def redis_at(node, database=0):
     return redis.Redis.from_url(f"redis://{node.resp}/{database}", socket_timeout=PATIENCE_S)
 
 
-def pass_tasks(database, leader, other):
-    """Push two tasks at the node `leader`, and take them at `other` with the commands of Celery."""
-    with redis_at(leader, database) as producer, redis_at(other, database) as worker:
+def pass_tasks(database, source, target):
+    """Push two tasks at one node, and take them at another with the commands of Celery."""
+    with redis_at(source, database) as producer, redis_at(target, database) as worker:
         producer.lpush("q", TASK, TASK)
         # The second key is Celery's name for the tasks of `q` with priority 3.
         assert worker.brpop(["q", "q\x06\x163"]) == (b"q", TASK)
@@ -168,8 +168,8 @@ def pass_messages(source, target):
 
 def use_both_releases(upgraded, earlier):
     """Check tasks and messages between two nodes."""
-    pass_tasks(17, leader=earlier, other=upgraded)
-    pass_tasks(18, leader=upgraded, other=earlier)
+    pass_tasks(17, earlier, upgraded)
+    pass_tasks(18, upgraded, earlier)
     pass_messages(upgraded, earlier)
     pass_messages(earlier, upgraded)
 
@@ -181,8 +181,9 @@ class Users(ExitStack):
         redis_node: where redis-py connects when its connection is closed.
     """
 
-    def __init__(self, cluster, earlier_python):
+    def __init__(self, cluster, earlier_python, *, has_queue=True):
         super().__init__()
+        self._has_queue = has_queue
         self._addresses, self._python = cluster.addresses, earlier_python
         self.redis_node = cluster.nodes[0]
 
@@ -212,7 +213,8 @@ class Users(ExitStack):
             socket_timeout=PATIENCE_S,
         )
         self.queue = QueueUser("queue", self.enter_context(redis.Redis.from_pool(pool)))
-        self._own.append(self.enter_context(self.queue))
+        if self._has_queue:
+            self._own.append(self.enter_context(self.queue))
 
     def wait_for_turns(self):
         self._program.stdin.write(b"\n")
