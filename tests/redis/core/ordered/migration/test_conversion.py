@@ -37,7 +37,7 @@ CONVERTED = "was converted to a log"
 
 
 class OldDatabase:
-    """A database of release 0.10.0 with the strings `k0`, `k1` and so on; the last is in the tail."""
+    """A 0.10.0 database with the strings `k0`, `k1` and so on, in pages and a tail."""
 
     def __init__(self, cluster, number=16, keys=30, value_bytes=10):
         self.cluster, self.number = cluster, number
