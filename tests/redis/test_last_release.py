@@ -152,4 +152,4 @@ async def test_a_last_old_node_without_a_redis_port_does_not_hold_up_the_convers
             client.rpush("tasks", TASK)
         await upgrade(second, tmp_path)
         await trio.to_thread.run_sync(wait_for, has_task)
-        assert is_converted(cluster)
+    assert is_converted(cluster)

@@ -1,6 +1,7 @@
 """Simulated nodes convert pages into logs, whatever interrupts them."""
 
 import random
+from collections import Counter
 from contextlib import contextmanager
 from itertools import batched, count
 from unittest.mock import Mock, patch
@@ -102,43 +103,75 @@ async def restart(cluster, names, **options):
 
 
 @contextmanager
-def step_reached(database, number):
-    """Yield an event for a database's n-th request to the store, or copy of its rows."""
-    reached, steps = trio.Event(), count()
+def watched_steps(on_step):
+    """Call `on_step` with the database of each write, page read and copy. False stalls the step."""
     add_request, send = NodeScheduler.add_request, OrderedOutbox.send
-    prefixes = page_prefix(database), register_key(database)
 
-    def note(is_step):
-        if is_step and next(steps) == number:
-            reached.set()
-
-    def noting_request(self, scheduler, flow, request):
-        keys = getattr(request, "keys", None) or [getattr(request, "prefix", b"")]
-        is_register_read = keys[0] == prefixes[1] and not isinstance(request, Atomic)
-        note(keys[0].startswith(prefixes) and not is_register_read)
+    def watching_request(self, scheduler, flow, request):
+        key, *_ = getattr(request, "keys", None) or [getattr(request, "prefix", b"")]
+        for database in DATABASES:
+            is_write = key == register_key(database) and isinstance(request, Atomic)
+            if (is_write or key.startswith(page_prefix(database))) and not on_step(database):
+                return
         add_request(self, scheduler, flow, request)
 
-    def noting_copy(self, node, of, message):
-        note(of == database and isinstance(message, LogCopy))
-        send(self, node, of, message)
+    def watching_copy(self, node, database, message):
+        if not isinstance(message, LogCopy) or on_step(database):
+            send(self, node, database, message)
 
     with (
-        patch.object(NodeScheduler, "add_request", noting_request),
-        patch.object(OrderedOutbox, "send", noting_copy),
+        patch.object(NodeScheduler, "add_request", watching_request),
+        patch.object(OrderedOutbox, "send", watching_copy),
+        patch("cluster.redis.core.ordered.migration.page_store.RECHECK_S", 1.0),
     ):
-        yield reached
+        yield
+
+
+@pytest.mark.parametrize("crashed", [["n1"], ["n1", "n2", "n3"]], ids=["crash", "power cut"])
+@virtual()
+async def test_a_crash_between_any_two_steps_loses_nothing(crashed):
+    """The n-th database stalls before its n-th step."""
+    steps = Counter()
+
+    def on_step(database):
+        steps[database] += 1
+        return steps[database] <= DATABASES.index(database)
+
+    async with memory_cluster(3, **OPTIONS) as cluster:
+        databases = [OldDatabase(cluster, number) for number in DATABASES]
+        for old in databases:
+            await old.store()
+        with watched_steps(on_step):
+            await restart(cluster, ["n1"], **OPTIONS)  # its peers then look for leaders
+            await trio.sleep(10)
+        found = [registration_of(await old.register()) for old in databases]
+        states = {(bool(each.term), bool(each.members), bool(each.old_head)) for each in found}
+        assert states == {(0, 0, 1), (1, 0, 1), (1, 1, 1), (1, 1, 0)}, "all states are covered"
+        for name in sorted({*cluster.names} - {*crashed}):
+            cluster[name].crash("ordered")  # which ends its stalled flows
+        with watched_steps(lambda _: True):
+            await restart(cluster, crashed, **OPTIONS)
+            for old in databases:
+                await old.assert_whole("n2")
+            for old in databases:
+                await old.wait_until_finished()
 
 
 async def interrupt(old, step, rng, *, is_power_cut):
     """Convert a database, and crash at a step. Returns False if there are fewer steps."""
-    cluster, answers = old.cluster, []
+    cluster, answers, reached, steps = old.cluster, [], trio.Event(), count()
+
+    def on_step(database):
+        if database == old.number and next(steps) == step:
+            reached.set()
+        return True
 
     async def convert():
         answers.append(await old.ask("INCR counter"))
         await old.wait_until_finished()
         nursery.cancel_scope.cancel()
 
-    with step_reached(old.number, step) as reached:
+    with watched_steps(on_step):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(convert)
             await reached.wait()
@@ -151,29 +184,24 @@ async def interrupt(old, step, rng, *, is_power_cut):
     return reached.is_set()
 
 
-@pytest.mark.parametrize(
-    ("seed", "is_power_cut"),
-    [
-        (0, True),
-        *(pytest.param(x, x % 2 == 0, marks=pytest.mark.nightly) for x in range(1, 8)),
-    ],
-)
+@pytest.mark.nightly
+@pytest.mark.parametrize("is_power_cut", [False, True])
+@pytest.mark.parametrize("seed", range(2))
 @virtual()
-async def test_a_crash_at_any_step_loses_nothing(seed, is_power_cut):
+async def test_a_crash_during_any_step_loses_nothing(seed, is_power_cut):
     rng, databases = random.Random(seed), []
-    with patch("cluster.redis.core.ordered.migration.page_store.RECHECK_S", 1.0):
-        async with memory_cluster(3, seed=seed, **OPTIONS) as cluster:
-            for step, number in enumerate(DATABASES):
-                databases.append(OldDatabase(cluster, number))
-                await databases[-1].store()
-                if not await interrupt(databases[-1], step, rng, is_power_cut=is_power_cut):
-                    break
-            assert 10 < len(databases) < len(DATABASES), "all steps were interrupted"
-            for old in databases:
-                await old.wait_until_finished()
-            await restart(cluster, cluster.names, **OPTIONS)
-            for old in databases:
-                await old.assert_whole()
+    async with memory_cluster(3, seed=seed, **OPTIONS) as cluster:
+        for step, number in enumerate(DATABASES):
+            databases.append(OldDatabase(cluster, number))
+            await databases[-1].store()
+            if not await interrupt(databases[-1], step, rng, is_power_cut=is_power_cut):
+                break
+        assert 10 < len(databases) < len(DATABASES), "all steps were interrupted"
+        for old in databases:
+            await old.wait_until_finished()
+        await restart(cluster, cluster.names, **OPTIONS)
+        for old in databases:
+            await old.assert_whole()
 
 
 @virtual()
