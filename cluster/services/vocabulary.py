@@ -76,6 +76,7 @@ class Decision(_Code):
     COPIES_DATABASE = Term("copies database {} to")
     MAY_HAVE_LOST_COMMITS = Term("may have lost the last commits of database {}")
     HAS_LOST_DATABASE = Term("finds no owner with the rows of database {}")
+    CONVERTS_DATABASE = Term("converts the pages of database {} to a log")
     # Transfers and recovery
     BEGINS_TO_PULL_PARTITIONS = Term("begins to pull partitions")
     REFUSES_TO_PULL_PARTITIONS = Term("refuses to pull partitions (--no-rebalance)")

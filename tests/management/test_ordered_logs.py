@@ -4,6 +4,7 @@ import errno
 import json
 import re
 
+import pytest
 import trio
 
 from actors.testing import virtual
@@ -11,6 +12,8 @@ from cluster.core.telemetry.history import total_of
 from tests.cli.kit.simulated_shell import SimulatedShell
 from tests.cluster.ring.test_ordered_rows import RESP, copies_are_lost, restart
 from tests.redis.port.ordered.kit import ask, ordered
+
+pytestmark = pytest.mark.slow
 
 DISKS = {"data_dir": "disk"}
 

@@ -19,6 +19,7 @@ _DECISIONS: Final = {
     LogEvent.COPYING: Decision.COPIES_DATABASE,
     LogEvent.POSSIBLE_LOSS: Decision.MAY_HAVE_LOST_COMMITS,
     LogEvent.LOST: Decision.HAS_LOST_DATABASE,
+    LogEvent.CONVERTED: Decision.CONVERTS_DATABASE,
 }
 
 _GAUGES: Final[Mapping[str, tuple[str, Callable[[ReplicaState, NodeId], float]]]] = {

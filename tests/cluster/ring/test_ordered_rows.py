@@ -14,6 +14,8 @@ from cluster.redis.core.ordered.log.replica import Replica
 from tests.cluster.kit.ring_changes import add_guest
 from tests.redis.port.ordered.kit import ask, ordered
 
+pytestmark = pytest.mark.slow
+
 RESP = {"resp": "0.0.0.0:6379"}
 USED = DATABASES[:6]
 
@@ -64,7 +66,6 @@ async def test_a_change_waits_until_the_new_owner_has_the_rows():
         await assert_kept(connect, "n4")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, {"data_dir": "disk"}], ids=["memory", "disks"])
 @virtual()
 async def test_rows_follow_joins_and_removals(options):
@@ -82,7 +83,6 @@ async def test_rows_follow_joins_and_removals(options):
         await assert_kept(connect, "n5")
 
 
-@pytest.mark.slow
 @virtual()
 async def test_a_removal_that_accepts_the_loss_of_all_in_sync_owners_ends():
     async with ordered(5) as (cluster, connect):

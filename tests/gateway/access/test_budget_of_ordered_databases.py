@@ -31,6 +31,14 @@ def copies_of_value():
     return sum(each.count(b"v") >= len(VALUE) for each in large.values())
 
 
+async def push_until_full(link):
+    for _ in range(200):
+        if "OOM" in str(await ask(link, "RPUSH", "queue", VALUE[:20_000])):
+            return
+        await trio.sleep(0.02)
+    raise AssertionError("there is always room")
+
+
 async def for_each(links, work):
     async with trio.open_nursery() as nursery:
         for link in links:
@@ -61,8 +69,7 @@ async def test_rows_evict_cached_values_and_fill_all_owners_until_they_are_delet
         link, values = await connect("n1"), {f"key{number}": element for number in range(80)}
         async with cluster.client() as cache:
             await cache.set_many(values)
-            while "OOM" not in str(await ask(link, "RPUSH", "queue", element)):
-                await trio.sleep(0.02)
+            await push_until_full(link)
             await trio.sleep(3)
             assert len(await cache.get_many(values)) < 5
         for node in cluster.names:
@@ -82,9 +89,7 @@ async def test_one_full_follower_stops_the_growth():
     async with ordered(3, memory_max_bytes=3 * MIB, **options) as (cluster, connect):
         await restart(cluster, "n3", memory_max_bytes=2 * MIB, **options)
         await cluster.serving()
-        link = await connect("n1")
-        while "OOM" not in str(await ask(link, "RPUSH", "queue", VALUE[:20_000])):
-            await trio.sleep(0.02)
+        await push_until_full(await connect("n1"))
         assert 2 * MIB < metric(cluster, "memory_bytes", "n3") < 2.2 * MIB
 
 

@@ -20,6 +20,7 @@ from cluster.redis.core.ordered.leading.shared import SharedLeaderState
 from cluster.redis.core.ordered.leading.term import Term, is_large
 from cluster.redis.core.ordered.leading.waiters import STREAM
 from cluster.redis.core.ordered.log.replication import Replication
+from cluster.redis.core.ordered.log.reports import LogEvent
 from cluster.redis.core.ordered.log.takeover import Candidate, take_over
 from cluster.redis.core.ordered.migration.conversion import Conversion
 from cluster.redis.core.ordered.migration.page_store import PageStore
@@ -243,6 +244,7 @@ class DatabaseLeader:
             host.outbox.log(
                 "info", f"ordered database {self._database} was converted to a log: {took}"
             )
+            self._host.record_event(self._database, LogEvent.CONVERTED, self._host.node)
         if replication.registration.old_head:
             self._removal = self._scheduler.start(self._remove_pages())
         host.outbox.log("info", f"this node leads ordered database {self._database}")

@@ -19,6 +19,8 @@ class LogEvent(enum.Enum):
     """No in-sync owner has its rows, so the node continues with the latest copy that is left."""
     LOST = enum.auto()
     """No owner has any rows, so the node refuses commands until FLUSHDB."""
+    CONVERTED = enum.auto()
+    """The node has converted the pages of release 0.10.0 into a log."""
 
 
 @attrs.frozen
