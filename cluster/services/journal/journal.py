@@ -207,7 +207,7 @@ class Journal(Behaviour[ToJournal]):
             self._on_failure(ctx, error)
         if ctx.incarnation == 1:  # after a crash, replies may wait for a flush that was lost
             self._plan_flush(ctx)
-        ask = partial(self._node.refs.replicator.hand_over, is_control=True)
+        ask = self._node.refs.replicator.tell_control
         self._runner = StepRunner(ctx, self._flushes(ctx), ask, self._send_report)
         ctx.start_task(self._runner.run, self._files.appender, name="appends")
 

@@ -152,8 +152,6 @@ class Replicator(Behaviour[ReplicatorMessage]):
     batches, or takes so long that the next cycle is made smaller. With shorter batches, a flood of
     client requests would pile up in the replicator's mailbox, ahead of peer messages."""
 
-    never_waits = True
-
     def __init__(self, node: NodeContext, coordinator: Coordinator, parts: ReplicatorParts) -> None:
         self._node: Final = node
         self._coordinator: Final = coordinator
