@@ -1,15 +1,15 @@
 """The messages between the owners of a database. Each is a msgpack array: a tag and its fields."""
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
-from operator import attrgetter
-from typing import Any, Final, NamedTuple, TypeAlias, get_args
+from operator import attrgetter, call
+from typing import Any, Final, NamedTuple, TypeAlias, get_args, get_origin, get_type_hints
 
 import attrs
 import msgpack
 
 from cluster.core.types import NodeId, hash_of
-from cluster.redis.core.ordered.log.entries import START, Entry, Position
+from cluster.redis.core.ordered.log.entries import CLEAR, START, Entry, Position
 
 MARK: Final = b"\xff"
 """Precedes the array. No other message about ordered databases begins with it."""
@@ -154,6 +154,22 @@ _WRITERS: Final = {
 _FIELD_COUNTS: Final = [len(attrs.fields(each)) for each in _CLASSES]
 
 
+def _type_check(kind: Any) -> Callable[[Any], bool]:
+    """Return a function that tests whether an unpacked value has the type of a field."""
+    items = get_args(kind) or tuple(get_type_hints(kind).values())
+    if not items:
+        return lambda value: isinstance(value, kind)
+    checks = [_type_check(each) for each in items if each is not ...]
+    if get_origin(kind) is Sequence or ... in items:
+        return lambda value: type(value) is tuple and all(map(checks[0], value))
+    return lambda value: (
+        type(value) is tuple and len(value) == len(checks) and all(map(call, checks, value))
+    )
+
+
+_FIELD_CHECKS: Final = [[*map(_type_check, get_type_hints(each).values())] for each in _CLASSES]
+
+
 def written(message: LogMessage) -> bytes:
     """Encode a message."""
     tag, fields_of = _WRITERS[type(message)]
@@ -162,10 +178,25 @@ def written(message: LogMessage) -> bytes:
 
 
 def message_in(data: bytes) -> LogMessage:
-    """Decode a message. Fields that a later release has added are ignored."""
+    """Decode a message. Fields that a later release has added are ignored.
+
+    Raises `ValueError`, `TypeError` or `IndexError` if it is invalid.
+    """
     tag, *fields = msgpack.unpackb(memoryview(data)[len(MARK) :], use_list=False)
+    if not all(map(call, _FIELD_CHECKS[tag], fields)):
+        raise TypeError(f"a field of {_CLASSES[tag].__name__} has the wrong type")
     message: LogMessage = _CLASSES[tag](*fields[: _FIELD_COUNTS[tag]])
+    for previous, position, committed, _, _, chunk in getattr(message, "pieces", ()):
+        # Such an entry would be saved, and would then fail at every attempt to apply it.
+        if not (committed <= previous[1] == position[1] - 1 and _is_chunk(chunk)):
+            raise ValueError(f"the entry at {position} is invalid")
     return message
+
+
+def _is_chunk(chunk: bytes) -> bool:
+    rows = {} if chunk == CLEAR else msgpack.unpackb(chunk)
+    has_keys = type(rows) is dict and {*map(type, rows)} <= {bytes}
+    return has_keys and {*map(type, rows.values())} <= {bytes, type(None)}
 
 
 def request_id(term: int, number: int) -> int:
