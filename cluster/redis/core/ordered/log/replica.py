@@ -200,6 +200,8 @@ class Replica:
         log, last = self.log, self.log.last
         if not self._follows(node, append):
             return
+        # Without a record here, traces would blame this node for the time on the network.
+        self._host.record("note", "LogAppend", request_id(append.term, append.number), 0, "", 0.0)
         self.members = append.members
         # A new leader names no members until its first commit.
         is_member = not append.members or self._host.node in append.members

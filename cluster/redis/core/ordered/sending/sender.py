@@ -326,7 +326,7 @@ class DatabaseSender:
         message = self._next_message(members, confirmed + aged, renewed)
         self._number = message.number
         self._batch = SentBatch(self._scheduler, self._host, message.number, members)
-        self._waits_for = "the commit before"
+        self._waits_for = "the commit before" if self._is_numbered else "a leader"
         self._deadlines.begin_batch(size_bytes)
         self._queue.watch(members[0] if members else self._queue.first)
         self.route.note_new_batch()
