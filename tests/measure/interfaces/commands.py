@@ -25,8 +25,7 @@ from hashlib import sha1
 import hiredis
 
 from cluster.redis.core.commands.table import COMMANDS
-from cluster.redis.core.ordered.leading.leader import UPKEEP_S
-from cluster.redis.core.ordered.runtime.limits import OrderedLimits
+from cluster.redis.core.ordered.leading.term import UPKEEP_S
 from tests.measure.interfaces.timing import Cost, Link, Load, counted, repeated
 
 SCRIPT = "return(redis.call('strlen',KEYS[1]))"
@@ -138,23 +137,13 @@ CACHE_PORT_ITEMS = 5_000
 STEP_CALLS = 12
 CACHE_PORT_STEP_CALLS = 4
 """The cache port allows 10,000 members in a collection, including the batches that a row adds."""
-REMOVAL_S = 2.2
-"""Within this time, an ordered database removes replaced pages. The next row waits for that."""
 FILLED_AT_ONCE = 10_000
-SCATTERED = "$pairs", "$scored", "SADD @s $names", "$new", "PIPELINE SET"
-"""Rows with one of these leave a long tail, whose checkpoints count as their work."""
 
 
 def commands_in(row):
     """Return the names of the commands in a row."""
     parts = row.replace("|", ";").replace("PIPELINE ", "").split(";")
     return [part.split()[0].lower() for part in parts]
-
-
-def save_tail(link):
-    """Make enough small commits that an ordered database expects no further batch."""
-    for _ in range(OrderedLimits(value_max=0, timeout_s=0).checkpoint_commits + 1):
-        link("GET", "n")
 
 
 def member(number):
@@ -262,8 +251,6 @@ def measure(node, redis, size, is_wanted, *, is_ordered):
         data = Data((ours, theirs), size, items)
 
         def settle(row):
-            if is_ordered and size.name == "large" and any(map(row.__contains__, SCATTERED)):
-                save_tail(ours)
             if is_ordered and size.name == "large" and row in FLUSHING:
                 time.sleep(UPKEEP_S)
                 node.rest(UPKEEP_S / 3)
@@ -274,7 +261,6 @@ def measure(node, redis, size, is_wanted, *, is_ordered):
             if not is_wanted(f"{port}: {row}"):
                 continue
             data.prepare(row)
-            save_tail(ours)
             node.rest()
             for step in row.split(" | "):
                 their_step = "PING" if row in BESIDE_PING else step
@@ -289,5 +275,3 @@ def measure(node, redis, size, is_wanted, *, is_ordered):
                 else:
                     costs = repeated(*loads)
                 yield Cost(f"{port}: {step}", size, *costs)
-            if " | " in row and is_ordered and size.name == "large":
-                time.sleep(REMOVAL_S)

@@ -22,7 +22,7 @@ from pathlib import Path
 
 import trio
 
-from cluster.redis.core.ordered.leading.space import SWEEP_SOON_S
+from cluster.redis.core.ordered.leading.term import UPKEEP_S
 from tests.measure.capacity.loads import LOADS
 from tests.measure.capacity.rounds import ROUNDS, at_rate
 from tests.measure.markdown import print_head, print_row
@@ -134,7 +134,7 @@ async def many_databases(given):
     ):
         loads = {nodes: await gets_in_databases(nodes, 1) for nodes in with_one}
         loads |= {nodes: await gets_in_databases(nodes, DATABASES) for nodes in with_many}
-        await trio.sleep(SWEEP_SOON_S)  # each new leader sweeps once, which is no cost of a GET
+        await trio.sleep(2 * UPKEEP_S)  # the upkeep after a takeover is no cost of a GET
         costs = await compare(loads, given.slices, given.seconds)
     one_before, one_now, many_before, many_now = (cost.cpu_us for cost in costs)
     print_pair("sequential `GET` with one database in use: CPU, µs", one_before, one_now)

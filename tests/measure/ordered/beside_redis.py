@@ -19,7 +19,7 @@ from tests.measure.ordered.sessions import CONNECTIONS, fill, gets, session_keys
 MEMBERS = 10
 COLLECTIONS_AT_ONCE = 500
 REMOVAL_S = 4
-"""The pages that a write has replaced take memory for up to three seconds."""
+"""The entries of a write take memory until all owners have saved them."""
 
 
 async def bytes_of_each(count, before):

@@ -14,7 +14,7 @@ import trio
 from cluster.bench.accounting import cpu_seconds
 
 REST_S = 1.2
-"""Longer than a node waits before it syncs its journal, or removes the pages that it replaced."""
+"""Longer than a node waits before it syncs its journal."""
 RESTS_MAX = 25
 IDLE_SHARE = 0.1
 """Of a core, for all servers that are compared."""

@@ -6,16 +6,12 @@ from hashlib import md5
 
 import trio
 
-from cluster.redis.core.ordered.commands.layout import digest_of
 from tests.measure.ordered.comparing import Callers, rest
 
 SESSION_BYTES = 400
 LIFETIME_S = 86_400
 CONNECTIONS = 50
 FILLED_AT_ONCE = 1_000
-READ_AT_ONCE = 200
-WARMING_READS_MAX = 15_000
-"""About as many pages as the leader's cache holds."""
 
 
 def session_keys(count):
@@ -29,17 +25,13 @@ def storing(key, value_bytes):
 
 
 async def fill(all_servers, keys, value_bytes=SESSION_BYTES):
-    """Store random values at all servers at once, and wait until they rest.
-
-    The keys are written in the order of their rows. Then the leader writes each page only once.
-    """
-    in_order = sorted(keys, key=digest_of)
+    """Store random values at all servers at once, and wait until they rest."""
 
     async def fill_one(servers):
         leader, *_ = await servers.addresses()
         client = await servers.connect(leader)
-        for start in range(0, len(in_order), FILLED_AT_ONCE):
-            some = in_order[start : start + FILLED_AT_ONCE]
+        for start in range(0, len(keys), FILLED_AT_ONCE):
+            some = keys[start : start + FILLED_AT_ONCE]
             await client.ask({0: [storing(key, value_bytes) for key in some]})
 
     async with trio.open_nursery() as nursery:
@@ -49,12 +41,9 @@ async def fill(all_servers, keys, value_bytes=SESSION_BYTES):
 
 
 async def gets(servers, keys):
-    """Return a load of sequential `GET`s at the leader, whose cache is as after hours of them."""
+    """Return a load of sequential `GET`s at the leader."""
     leader, *_ = await servers.addresses()
     client = await servers.connect(leader)
-    shuffled = random.sample(keys, min(len(keys), WARMING_READS_MAX))
-    for start in range(0, len(shuffled), READ_AT_ONCE):
-        await client.get_many(shuffled[start : start + READ_AT_ONCE])
     return Callers((client, ("GET", random.choice(keys))) for _ in itertools.count())
 
 
