@@ -13,7 +13,7 @@ from cluster.redis.core.ordered.sending.deadlines import RESEND_BYTES_S
 from cluster.redis.core.ordered.transactions import Ending
 from tests.redis.core.ordered import test_hostile_store as hostile
 from tests.redis.core.ordered.commands.run import Store
-from tests.redis.core.ordered.test_late_batches import GET, answers_to, calm, hand_over, let_n3_lead
+from tests.redis.core.ordered.test_late_batches import GET, answers_to, calm, hand_over
 
 LIMITS = OrderedLimits(value_max=1 << 20, timeout_s=2.0)
 TASK = b"t" * 5000
@@ -29,9 +29,10 @@ def full():
 
 @pytest.fixture
 def world(monkeypatch, full):
-    """n1 leads with the default limits, and each message takes a millisecond."""
+    """n1 leads with the default limits, n2 and n3 are no owners, and a message takes 1 ms."""
     monkeypatch.setattr(hostile, "LIMITS", LIMITS)
-    world = calm(memory=RowMemory(is_full=lambda: bool(full)))
+    names, owners = ("n1", "n2", "n3", "n4", "n5"), ("n1", "n4", "n5")
+    world = calm(names=names, owners=owners, memory=RowMemory(is_full=lambda: bool(full)))
     world.slow = {}  # by node: the seconds that its messages take instead
 
     def later(function, *arguments):
@@ -57,6 +58,12 @@ def test_a_slow_node_does_not_hold_up_the_clients_of_others(world):
     world.submit("n2", GETEX)
     world.run_for(0.101)
     assert seconds_for(world, "n1", GET) < 0.05
+
+
+def test_a_member_that_becomes_slow_holds_up_one_command(world):
+    world.slow["n4"] = 0.5
+    assert seconds_for(world, "n1", GET) < 0.1
+    assert max(seconds_for(world, "n1", [b"incr", b"n"]) for _ in range(20)) < 0.005
 
 
 def test_the_leader_does_not_wait_for_a_node_that_is_down(world):
@@ -125,11 +132,11 @@ def test_a_node_that_leads_again_asks_whether_the_owners_are_still_full(world, f
 
     full.append(True)
     assert is_push_refused()
-    let_n3_lead(world)
+    hand_over(world, "n1", "n4")
     answers_to(world, "n1", GET)
     if not stays_full:
         full.clear()
     world.run_for(5)
-    hand_over(world, "n3", "n1")
+    hand_over(world, "n4", "n1")
     assert is_push_refused() == stays_full
     assert world.counts.takeovers == 3

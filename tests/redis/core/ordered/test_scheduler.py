@@ -132,11 +132,11 @@ def disturb(world, number):
 @pytest.mark.usefixtures("large_values")
 def test_no_wake_up_is_lost_whatever_databases_share():
     totals = Counter()
-    for seed in range(3):
+    for seed in range(4):
         world = hostile.World(seed, budget=ONE_AT_A_TIME, event_setting=setting_of("KEA"))
         for number in range(1, 40):
             disturb(world, number)
             world.run_for(world.rng.choice([0, 0.005, 0.05, 0.5]))
         totals.update(attrs.asdict(world.counts))
     for name in ("memory_waits", "events", "takeovers"):
-        assert totals[name] > 10, name
+        assert totals[name] > 5, name

@@ -77,7 +77,8 @@ def test_full_owners_stop_producers_but_not_workers_or_expiry(monkeypatch):
     )
     at_once(world, [[b"set", b"session", b"", b"px", b"1200"], *[PUSH] * 16 * CLIENTS])
     is_full = True
-    assert {each["ending"] for each in at_once(world, [PUSH] * CLIENTS)} == {Ending.REFUSED}
+    for _ in range(8):
+        assert {each["ending"] for each in at_once(world, [PUSH] * CLIENTS)} == {Ending.REFUSED}
     for _ in range(16):
         moves = at_once(world, [[b"rpoplpush", b"q", b"taken"]] * CLIENTS)
         assert [each["answers"] for each in moves] == [[TASK]] * CLIENTS

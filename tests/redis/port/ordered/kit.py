@@ -3,7 +3,10 @@
 from contextlib import asynccontextmanager, contextmanager
 from unittest.mock import patch
 
+from chaos.simulated.watch import behaviour_of
 from cluster.redis.core.ordered.databases import OrderedDatabases
+from cluster.redis.core.ordered.rows import Rows
+from cluster.redis.ordered.actor import OrderedActor
 from tests.redis.core.ordered.wake_ups import run_and_check
 from tests.redis.port.ports import ports, say
 
@@ -50,3 +53,26 @@ def counted(cluster, name, *labels, nodes=()):
     return sum(
         each.find(f"hypercache_dist_ordered_{name}").labels(*labels).value for each in registries
     )
+
+
+def actor_of(cluster, name):
+    return behaviour_of(cluster[name], "ordered", OrderedActor)
+
+
+def log_at(cluster, name):
+    """A node's copy of database 16."""
+    return actor_of(cluster, name)._logs[16]
+
+
+def leaders(cluster, *nodes):
+    return [name for name in nodes or cluster.names if counted(cluster, "led", nodes=[name])]
+
+
+def roles(cluster):
+    """The owners of database 16, and the other nodes."""
+    owners = actor_of(cluster, "n1")._owners_of(16).current
+    return owners, [name for name in cluster.names if name not in owners]
+
+
+def rows_at(cluster, name):
+    return [*Rows(log_at(cluster, name).table).scan(b"", b"\xff")]

@@ -6,11 +6,8 @@ import pytest
 import trio
 
 from actors.testing import virtual
-from cluster.redis.core.ordered.leading import checkpoints, space
-from cluster.redis.core.ordered.storing import DatabaseStore
-from cluster.redis.messages import ReadHead, ReadPages
-from tests.redis.port.ordered.kit import ask, counted, ordered
-from tests.redis.port.ordered.test_leaders import at, pages_at
+from tests.redis.core.ordered.test_late_batches import note_entries
+from tests.redis.port.ordered.kit import ask, log_at, ordered
 from tests.redis.port.ports import say
 
 
@@ -23,101 +20,49 @@ async def store(link, *options, count=100):
 async def test_reads_write_nothing():
     def written():
         name = "hypercache_dist_journal_written_bytes_total"
-        return sum(cluster[node].counter(name) for node in cluster.names)
+        indexes = [log_at(cluster, node).last.index for node in cluster.names]
+        return sum(cluster[node].counter(name) for node in cluster.names), indexes
 
     async with ordered(data_dir="disk") as (cluster, connect):
         links = [await connect(node) for node in cluster.names]
         for link in links:  # the first batch of a node is always committed
             await say(link, "SET key " + "x" * 5000)
         await trio.sleep(1)
-        before = written()
+        bytes_before, indexes_before = written()
         for link in links * 5:
             assert await say(link, "STRLEN key") == 5000
         await trio.sleep(1)
-        assert written() - before < 5000, "not one copy of the head; only signs of life"
+        size_bytes, indexes = written()
+        assert size_bytes - bytes_before < 5000, "only signs of life"
+        assert indexes == indexes_before
 
 
 @pytest.mark.slow
 @virtual()
-async def test_a_backup_keeps_the_pages_of_its_commit_and_only_until_it_ends():
-    """Of two backups, "a" ends by a request with `keep_s=0`, and "given up" by running out."""
-
-    async def pages_after_changes():
-        for _ in range(2):
-            await store(link)
-            await trio.sleep(3)
-        return {*await pages_at(cluster, "n1")}
-
+async def test_an_export_repeats_its_last_answer_after_a_flush():
     async with ordered(1) as (cluster, connect):
         link = await connect("n1")
-        first = await pages_after_changes()
-        root = (await at(cluster, "n1", "ordered", ReadHead(16, keep_s=60, backup="a"))).root
-        second = await pages_after_changes() - first
-        await at(cluster, "n1", "ordered", ReadHead(16, keep_s=20, backup="given up"))
-        held = await pages_after_changes()
-        assert held > first | second
-        assert len(held) < 3.3 * len(first), "about three trees: two backups and the present one"
-        await at(cluster, "n1", "ordered", ReadHead(16, keep_s=0, backup="a", root=root))
-        assert await pages_after_changes() & (first | second) == second
-        await trio.sleep(12)
-        assert second.isdisjoint(await pages_at(cluster, "n1"))
-
-
-@pytest.mark.slow
-@virtual()
-async def test_a_backup_goes_on_at_the_next_leader():
-    async with ordered() as (cluster, connect):
-        await store(await connect("n1"))
-        await trio.sleep(1)
-        root = (await at(cluster, "n2", "ordered", ReadHead(16, keep_s=20, backup="a"))).root
-        cluster.kill("n1")
-        await store(await connect("n2"))
-        for _ in range(3):
-            await trio.sleep(12)
-            await at(cluster, "n2", "ordered", ReadHead(16, keep_s=20, backup="a", root=root))
-            assert await at(cluster, "n2", "ordered", ReadPages(16, [root]))
-
-
-@pytest.mark.slow
-@virtual()
-async def test_an_export_frees_its_pages_at_its_end_and_repeats_its_last_answer():
-    async with ordered(1) as (cluster, connect):
-        link = await connect("n1")
-        await store(link, count=20)
+        await store(link, count=1500)
         await trio.sleep(1)
         last = await cluster.ask("n1", "ordered_export", database=16)
+        while last["cursor"]:
+            request = {"database": 16, "export": last["export"], "cursor": last["cursor"]}
+            last = await cluster.ask("n1", "ordered_export", **request)
         await say(link, "FLUSHDB")
         await trio.sleep(4)
-        assert await pages_at(cluster, "n1") == []
-        assert await cluster.ask("n1", "ordered_export", database=16, export=last["export"]) == last
+        assert await cluster.ask("n1", "ordered_export", **request) == last
 
 
 @pytest.mark.slow
 @virtual()
-async def test_mass_expiry_leaves_the_tail_short_and_few_pages_unused(monkeypatch):
-    tails, unused = [], []
-
-    def slowly(self, pages, save=DatabaseStore.save):
-        yield from self._scheduler.sleep(0.1)
-        yield from save(self, pages)
-
-    def noting(self, bytes_max, shorten=checkpoints.Checkpoints.shorten_tail):
-        tails.append(self.rows.tail_bytes)
-        unused.append(len(self._space._unused))
-        return shorten(self, bytes_max)
-
+async def test_mass_expiry_frees_all_rows_in_small_commits(monkeypatch):
     async with ordered(1) as (cluster, connect):
         await store(await connect("n1"), "EX", 15, count=2000)
         await trio.sleep(14)
-        before = counted(cluster, "pages_total", "written")
-        monkeypatch.setattr(DatabaseStore, "save", slowly)
-        monkeypatch.setattr(checkpoints.Checkpoints, "shorten_tail", noting)
-        monkeypatch.setattr(space, "UNUSED_FEW", 100)
-        await trio.sleep(40)
-        assert len(await pages_at(cluster, "n1")) == 1
-        assert max(tails) < 20_000
-        assert max(unused) < 400
-        assert counted(cluster, "pages_total", "written") - before < 1000, "neighbours go together"
+        sizes = note_entries(monkeypatch)
+        await trio.sleep(10)
+        assert log_at(cluster, "n1").table.row_count < 10
+        assert max(sizes) < 100_000
 
 
 @pytest.mark.slow
@@ -138,7 +83,7 @@ async def test_workers_have_a_reserve_where_producers_are_refused():
         assert await say(link, "XGROUP CREATE s first $ MKSTREAM") == "OK"
         for _ in range(4):
             await repeat_until_refused(lambda _: ["RPUSH", "q"], 20_000)
-            await trio.sleep(4)  # replaced pages have gone
+            await trio.sleep(4)
         assert "OOM" in (await ask(link, "EVAL", enqueue, 0)).text
         assert "OOM" in (await say(link, "MULTI", "HSET jobs 1 2", "LPUSH q 1", "EXEC")).text
         assert await say(link, "EXISTS jobs") == 0

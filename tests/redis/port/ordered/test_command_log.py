@@ -66,6 +66,8 @@ def explained(cluster, folder, chains):
 async def test_a_command_is_one_chain_with_the_time_that_its_caller_saw(database, tmp_path):
     async with ordered() as (cluster, connect):
         links, chains = [await connect(node, database) for node in cluster.names], {}
+        for link in links:  # the first command of a node mostly waits for a leader
+            await say(link, "GET k")
         slow_down(cluster)
         for link in links:
             for name, lines in CALLS.items():
@@ -81,7 +83,9 @@ async def test_a_command_is_one_chain_with_the_time_that_its_caller_saw(database
             assert keys == ["redis-db16:l" if database else "l"]
             assert "secret" not in repr(cluster[link.node].node.system.trace.raw())
         lines = explained(cluster, tmp_path, chains)
-        assert all(re.search("round trip|a connection", lines[chain]) for chain in chains)
+        assert [
+            lines[x] for x in chains if not re.search("round trip|a connection", lines[x])
+        ] == []
         assert [line for line in lines.values() if INSIDE in line or MISSING in line] == []
 
 
@@ -155,7 +159,10 @@ async def test_a_command_is_one_tree_of_spans(database):
                 tree = {x.context[16:]: x for x in spans if x.context[:16] == root.context[:16]}
                 assert [each for each in tree.values() if each.parent not in tree] == [root]
                 names = {each.name for each in tree.values()}
-                assert ("ReplicaFanout" in names, "Commit" in names) == (True, bool(database))
+                assert ("ReplicaFanout" in names, "Commit" in names) == (
+                    not database,
+                    bool(database),
+                )
             await link.close()
 
 

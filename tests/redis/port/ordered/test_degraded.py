@@ -55,7 +55,7 @@ async def test_a_sole_survivor_undoes_a_pop_once_a_majority_is_back():
 
 
 @virtual()
-async def test_a_degraded_node_takes_over_for_a_blocked_client():
+async def test_a_degraded_node_finds_a_leader_for_a_blocked_client():
     async with ordered(resp_redeliver="all") as (cluster, connect):
         ordered_actor(cluster, "n3")._has_port = False
         await say(await connect("n1"), "INCR n")
@@ -67,4 +67,4 @@ async def test_a_degraded_node_takes_over_for_a_blocked_client():
         cluster.kill("n1")
         with trio.fail_after(25):
             assert await waiter.receive() == ["q", "a"]
-        assert counted(cluster, "takeovers_total", nodes=["n2"]) == 1
+        assert counted(cluster, "takeovers_total", nodes=["n2", "n3"]) == 1

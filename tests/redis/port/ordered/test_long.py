@@ -11,12 +11,10 @@ from actors._views.calls import listed_calls
 from actors.calls import memory_as_source
 from actors.testing import virtual
 from cluster.management.control import api
-from cluster.redis.core.ordered.leading.checkpoints import Checkpoints
 from cluster.redis.core.ordered.runtime import scheduler
 from cluster.redis.core.ordered.sending import deadlines
-from cluster.redis.core.ordered.storing import DatabaseStore, StoreFailedError
 from cluster.services.call_records import quorum_failures
-from tests.redis.port.ordered.kit import ask, counted, ordered
+from tests.redis.port.ordered.kit import ask, counted, ordered, rows_at
 from tests.redis.port.ports import say
 
 FILL = "for i = 1, 1500 do redis.call('zadd', 'z', i, i) end"
@@ -87,22 +85,22 @@ async def test_a_node_waits_for_a_long_script_that_it_repeats_seldom(monkeypatch
 
 @pytest.mark.slow
 @virtual()
-async def test_a_long_script_loads_pages_as_it_goes_or_does_nothing(monkeypatch):
-    def load(store, *arguments, real=DatabaseStore.load):
-        if counted(cluster, "slices_total", nodes=["n2", "n3"]) > 18:
-            raise StoreFailedError("no pages today")
-        return real(store, *arguments)
-
+async def test_a_long_script_does_nothing_if_its_leader_is_replaced(monkeypatch):
     async with ordered(ordered_steps_max=200_000) as (cluster, connect):
         one, two = await connect("n1"), await connect("n2")
         await ask(one, "EVAL", FILL, 0)
-        await trio.sleep(1)
-        cluster.kill("n1")
         with monkeypatch.context() as patched:
-            patched.setattr(DatabaseStore, "load", load)
-            error = await ask(two, "EVAL", f"{SPIN} pcall(function() {MOVE} end)", 0)
-        assert "no pages today: nothing was done" in error.text
+            patched.setattr(scheduler, "PAUSE_S", 0.5)
+            await one.send(["EVAL", f"redis.call('incr', 'n') {MOVE}", 0])
+            await trio.sleep(1.2)
+            assert counted(cluster, "slices_total", nodes=["n1"])
+            cluster.network.faults.partition("n1", ["n2", "n3"])
+            await one.close()
+        await trio.sleep(10)
         assert await say(two, "EXISTS n q") == 0
+        cluster.network.faults.clear()
+        await trio.sleep(10)
+        assert rows_at(cluster, "n1") == rows_at(cluster, "n2")
         members = [str(each) for each in range(1, 1501)]
         read = SPIN + "return redis.call('zrange', 'z', 0, -1)"
         assert await ask(two, "EVAL", read, 0) == members
@@ -198,21 +196,12 @@ async def test_a_write_that_was_postponed_behind_a_long_script_needs_its_client(
 
 @pytest.mark.slow
 @virtual()
-async def test_a_long_command_is_reported_until_its_changes_are_saved(monkeypatch):
+async def test_a_long_command_is_reported_with_its_whole_duration(monkeypatch):
     async with ordered() as (cluster, connect):
         link = await connect("n1")
         for first in range(0, 3000, 100):
             await ask(link, "RPUSH", "q", *(f"{x:0200}" for x in range(first, first + 100)))
         monkeypatch.setattr(scheduler, "PAUSE_S", 0.5)
-        checkpoint = Checkpoints._checkpoint
-
-        def slowly(tree):
-            yield from checkpoint(tree)
-            until = tree._scheduler.now + 2
-            while tree._scheduler.now < until:
-                yield until
-
-        monkeypatch.setattr(Checkpoints, "_checkpoint", slowly)
         began = trio.current_time()
         assert await ask(link, "COPY", "q", "copy") == 1
         took_s = trio.current_time() - began
@@ -245,7 +234,7 @@ async def test_the_own_requests_of_a_database_are_not_failures_of_clients():
 
 @pytest.mark.slow
 @virtual()
-async def test_a_call_that_saves_many_pages_is_explained_with_few_searches(monkeypatch):
+async def test_a_call_that_changes_many_rows_is_explained_with_few_searches(monkeypatch):
     monkeypatch.setattr(scheduler, "PAUSE_S", 0.1)
     async with ordered() as (cluster, connect):
         link = await connect("n1")

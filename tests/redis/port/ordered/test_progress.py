@@ -11,15 +11,11 @@ from chaos.runner.scenario import Scenario, run_simulated
 from cluster.management.control.story import story_body, story_episodes
 from cluster.redis.core.ordered.databases import OrderedDatabases
 from cluster.redis.core.ordered.leading.execution import Executor
-from cluster.redis.core.ordered.leading.leader import _Term
+from cluster.redis.core.ordered.leading.term import Term
 from cluster.redis.core.ordered.transactions import LeaderProbe, WakePops
 from cluster.services.vocabulary import VOCABULARY
-from tests.redis.port.ordered.kit import counted, ordered
+from tests.redis.port.ordered.kit import counted, leaders, ordered
 from tests.redis.port.ports import say
-
-
-def leaders(cluster, *nodes):
-    return [name for name in nodes or cluster.names if counted(cluster, "led", nodes=[name])]
 
 
 def ignore(monkeypatch, kind):
@@ -160,11 +156,11 @@ async def test_a_long_command_lets_others_wait_and_brings_back_no_pop(monkeypatc
     The list stays empty: that push is dropped, and the element that was popped does not return.
     """
 
-    def slowly(self, node, transaction, run=_Term._run):
+    def slowly(self, node, transaction, run=Term._run):
         yield from self._scheduler.sleep(12.0 if transaction.commands[0][0] == b"APPEND" else 0.0)
         return (yield from run(self, node, transaction))
 
-    monkeypatch.setattr(_Term, "_run", slowly)
+    monkeypatch.setattr(Term, "_run", slowly)
     async with ordered(resp_redeliver="all") as (cluster, connect):
         await say(await connect("n1"), "RPUSH q a")
         await say(await connect("n3"), "BLPOP q 1")
@@ -234,6 +230,7 @@ async def test_the_story_has_each_leader_and_a_long_script(monkeypatch):
         stories = [story_body(cluster[name].node.system.trace) for name in cluster.names]
     lines = gather([x for body in stories for x in story_episodes(body)], VOCABULARY, 100).episodes
     assert [(each.kind, each.nodes) for each in lines if each.actor == "ordered"] == [
+        ("counts_as_in_sync", [first]),
         ("leads_database", [first]),
         ("long_script", [first]),
     ]

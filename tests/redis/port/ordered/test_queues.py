@@ -1,6 +1,7 @@
 """Queues in `top`, in metrics, and in the lists of hot and large keys."""
 
 import json
+from unittest.mock import patch
 
 import pytest
 import trio
@@ -10,6 +11,7 @@ from cluster.cli.commands.top_page import View, page
 from cluster.core.identity.identity import UNRESTRICTED, Identity, Scope
 from cluster.management.control.forwarding import permitted
 from cluster.redis.core.ordered.leading import queues
+from cluster.redis.core.ordered.table import RowTable
 from cluster.redis.topics.queues import NAMED_MAX, scrape
 from tests.cli.kit.simulated_shell import SimulatedShell
 from tests.redis.port.ordered.kit import ask, counted, ordered
@@ -80,9 +82,9 @@ async def test_a_backlog_outlives_its_leader_and_watching_reads_it_once_and_writ
             assert await listed(cluster, "length", "growth_per_s", "leader") == [
                 ("jobs", 3, 0, leader)
             ]
-            loaded = counted(cluster, "pages_total", "loaded")
-            assert await listed(cluster) == [("jobs",)]
-            assert counted(cluster, "pages_total", "loaded") == loaded > 0
+            with patch.object(RowTable, "block", autospec=True, side_effect=RowTable.block) as read:
+                assert await listed(cluster) == [("jobs",)]
+            assert read.call_count < 10, "the 1,200 keys are not searched again"
             assert counted(cluster, "commits_total") == commits
             await say(await connect("n3"), "GET result1")
 

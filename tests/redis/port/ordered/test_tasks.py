@@ -12,14 +12,14 @@ from cluster.gateway.scheduling.buffer_limit import Held, Reservation
 from cluster.redis.core.ordered import confirmations
 from cluster.redis.core.ordered.leading.execution import Executor
 from cluster.redis.core.ordered.leading.tasks import tag_of
-from cluster.redis.core.ordered.storing import StoreFailedError
-from cluster.redis.core.ordered.transactions import WakePops
+from cluster.redis.core.ordered.transactions import Ending, TransactionOutcome, WakePops
 from tests.redis.port.ordered.kit import counted, ordered
 from tests.redis.port.ports import say
 
 TASK = json.dumps({"body": "", "properties": {"delivery_tag": "t"}}, separators=(",", ":"))
 RECORD = "MULTI", "ZADD app:index 1 t", "HSET app:taken t []", "EXEC"
 """The transaction by which a worker of kombu records that it has taken `TASK`."""
+FAILED = TransactionOutcome(Ending.UNAVAILABLE, [b"no leader"])
 BLOCKING_POP = "BRPOP q q:1 1"
 POPS = BLOCKING_POP, "RPOP q"
 
@@ -127,8 +127,8 @@ async def test_a_task_comes_back_wherever_its_record_fails(case, closes):
         elif case == "unrecorded":
             await say(await taken(await connect("n1")), "BRPOP q 6")
         worker = await taken(await connect("n1"))
-        with patch.object(Executor, "run", side_effect=StoreFailedError("pages cannot be read")):
-            assert "pages" in (await say(other, *RECORD)).text
+        with patch.object(Executor, "run", return_value=FAILED):
+            assert "no leader" in (await say(other, *RECORD)).text
         await (worker.close() if closes else say(worker, BLOCKING_POP))
         assert await returned(other) == 1
 
@@ -151,10 +151,10 @@ async def test_an_unrecorded_first_task_comes_back_unless_all_nodes_are_well(
         await taken(worker)
         if fault == "lost notice":
             with (
-                patch.object(Executor, "run", side_effect=StoreFailedError("no pages")),
+                patch.object(Executor, "run", return_value=FAILED),
                 patch.object(confirmations, "RecordsFailed", WakePops),
             ):
-                assert "pages" in (await say(other, *RECORD)).text
+                assert "no leader" in (await say(other, *RECORD)).text
         await (worker.close() if closes else say(worker, BLOCKING_POP))
         assert await returned(await connect("n3")) == (fault != "none")
 
