@@ -166,12 +166,11 @@ class Replica:
             self._disk.begin(attrs.evolve(image, table=image.table.copy()), continues=False)
         self.scheduler.nudge()
 
-    def trim(self, shared: int) -> None:
+    def trim(self, shared: int, more_bytes: int = 0) -> None:
         """Forget the entries that no owner needs, and the oldest ones if there are too many."""
         log = self.log
-        log.trim(
-            shared, max(self._host.limits.entries_bytes, log.table.size_bytes // ENTRIES_SHARE)
-        )
+        bytes_max = max(self._host.limits.entries_bytes, log.table.size_bytes // ENTRIES_SHARE)
+        log.trim(shared, bytes_max + more_bytes)
         self._host.note_rows(self.database, self.memory_bytes)
 
     def imaging(self) -> Flow[Image]:

@@ -57,7 +57,7 @@ from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
 from cluster.redis.core.ordered.storing import REPLACED, DatabaseStore, StoreFailedError
 
 RACE_EVERY: Final = 100
-"""Every so many entries go to all owners at once, so that a nearer one can become a member."""
+"""Every so many rounds go to all owners at once, so that a nearer one can become a member."""
 PATIENCE_S: Final = 0.005
 """The least wait for a member after another majority has answered."""
 WISH_S: Final = 0.25
@@ -112,7 +112,9 @@ class Replication:
         """The owners that the present round waits for."""
         self._number = 0
         """Of the last request to any owner."""
-        self._shared = 0
+        self._shared = self._rounds = 0
+        self._large_bytes = 0
+        """The size of the last entry that needed several messages."""
         self._wakes_at = inf
         self._flows: Final = [self._timers.start(self._keep_times())]
         self.traced: Sequence[int] = ()
@@ -158,11 +160,19 @@ class Replication:
         entry = Entry(log.last, position, log.committed, chunks or [NO_CHANGE])
         self._replica.accept(entry)
         size_bytes = entry.size_bytes
-        is_for_all = size_bytes > self._host.limits.part_bytes or not position.index % RACE_EVERY
-        yield from self._round(size_bytes, is_for_all=is_for_all)
+        if is_large := size_bytes > self._host.limits.part_bytes:
+            self._large_bytes = size_bytes
+        yield from self._round(size_bytes, is_for_all=is_large)
         log.note_committed()
         self._replica.note_up_to_date(self.registration.members, self._owners.epoch)
-        self._replica.trim(self._shared if self.followers else log.committed)
+        self._trim()
+
+    def _trim(self) -> None:
+        """Drop old entries. A large one stays while it travels, or that owner would need a copy."""
+        followers = self.followers.values()
+        travels = any(x.is_transferring and x.status and not x.copy for x in followers)
+        shared = self._shared if followers else self._log.committed
+        self._replica.trim(shared, self._large_bytes if travels else 0)
 
     def confirm(self) -> Flow[None]:
         """Wait until it is certain that this node led at some time after the call."""
@@ -185,6 +195,8 @@ class Replication:
         members, began = self.registration.members, self._host.clock()
         self._give_up_at = began + self._host.limits.timeout_s + size_bytes / DISK_BYTES_S
         late_at, switch_at = began + LAG_S, inf
+        self._rounds += 1
+        is_for_all = is_for_all or not self._rounds % RACE_EVERY
         self._urgent = [*self.followers] if is_for_all else members
         for follower in self.followers.values():
             follower.needed = self._number + 1
@@ -359,6 +371,8 @@ class Replication:
             [x.status.saved.index if x.status else 0 for x in self.followers.values()]
         )
         self._plan_after_answer(follower, status)
+        if self._log.entries_bytes > self._host.limits.entries_bytes:
+            self._trim()
 
     def _on_own_change(self) -> None:
         if self._replica.saved == self._log.last:
