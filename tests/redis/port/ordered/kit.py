@@ -68,6 +68,12 @@ def leaders(cluster, *nodes):
     return [name for name in nodes or cluster.names if counted(cluster, "led", nodes=[name])]
 
 
+def members(cluster):
+    """The in-sync owners of database 16."""
+    (leader,) = leaders(cluster)
+    return actor_of(cluster, leader)._core.replicas[16].members
+
+
 def roles(cluster):
     """The owners of database 16, and the other nodes."""
     owners = actor_of(cluster, "n1")._owners_of(16).current

@@ -67,7 +67,7 @@ async def test_a_command_is_one_chain_with_the_time_that_its_caller_saw(database
     async with ordered() as (cluster, connect):
         links, chains = [await connect(node, database) for node in cluster.names], {}
         for link in links:  # the first command of a node mostly waits for a leader
-            await say(link, "GET k")
+            await say(link, "EXISTS k")
         slow_down(cluster)
         for link in links:
             for name, lines in CALLS.items():
@@ -75,6 +75,7 @@ async def test_a_command_is_one_chain_with_the_time_that_its_caller_saw(database
                 assert (end.type, end.outcome) == (name, "ok")
                 chains[link.chain] = name
             rows = (await cluster.ask(link.node, "slow_requests"))["requests"]
+            rows = [row for row in rows if row["op"] != "EXISTS"]
             assert {row["op"]: chains[int(row["chain"], 16)] for row in rows} == {
                 x: x for x in CALLS
             }

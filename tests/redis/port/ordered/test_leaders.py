@@ -13,7 +13,16 @@ from cluster.redis.core.ordered.storing import (
     DatabaseStore,
     StoreFailedError,
 )
-from tests.redis.port.ordered.kit import actor_of, ask, counted, leaders, log_at, ordered, roles
+from tests.redis.port.ordered.kit import (
+    actor_of,
+    ask,
+    counted,
+    leaders,
+    log_at,
+    members,
+    ordered,
+    roles,
+)
 from tests.redis.port.ports import say
 
 
@@ -208,10 +217,11 @@ async def test_a_request_to_lead_that_comes_with_an_answer_is_followed():
 
     async with ordered() as (cluster, connect):
         await say(await connect("n1"), "GET n")
-        sender = actor_of(cluster, "n3")._core.sender(16)
+        _, member = members(cluster)
+        sender = actor_of(cluster, member)._core.sender(16)
         sender.on_message = with_request
-        await count_slowly(await connect("n3"), 1, 2.0)
-        assert leaders(cluster) == ["n3"]
+        await count_slowly(await connect(member), 1, 2.0)
+        assert leaders(cluster) == [member]
 
 
 @pytest.mark.slow
@@ -233,6 +243,6 @@ async def test_a_leader_outlasts_a_short_refusal_of_its_register(monkeypatch, aw
         await say(link, "WATCH n")
         until = trio.current_time() + away_s
         monkeypatch.setattr(DatabaseStore, "_change", refusing)
-        cluster.kill("n3")
+        cluster.kill(members(cluster)[1])
         assert await say(link, "MULTI", "INCR n", "EXEC") == ([1] if takeovers == 1 else None)
-        assert counted(cluster, "takeovers_total", nodes=["n1", "n2"]) == takeovers
+        assert counted(cluster, "takeovers_total") == takeovers

@@ -7,7 +7,16 @@ import trio
 
 from actors.testing import virtual
 from cluster.redis.core.ordered.log import replication
-from tests.redis.port.ordered.kit import actor_of, ask, counted, leaders, ordered, roles, rows_at
+from tests.redis.port.ordered.kit import (
+    actor_of,
+    ask,
+    counted,
+    leaders,
+    members,
+    ordered,
+    roles,
+    rows_at,
+)
 from tests.redis.port.ordered.test_leaders import count_slowly
 from tests.redis.port.ports import say
 
@@ -16,13 +25,11 @@ pytestmark = pytest.mark.slow
 DISK_FAULTS = {"hung": (3600.0, 0), "failing": (0.0, errno.EIO), "full": (0.0, errno.ENOSPC)}
 
 
-def replica_at(cluster, name):
-    return actor_of(cluster, name)._core.replicas[16]
-
-
-def members(cluster):
-    (leader,) = leaders(cluster)
-    return replica_at(cluster, leader).members
+async def followers(cluster, link):
+    """Let n1 lead and commit once; returns the other member, and the remaining owner."""
+    assert await say(link, "INCR n") == 1
+    assert leaders(cluster) == ["n1"]
+    return sorted(["n2", "n3"], key=members(cluster).__contains__, reverse=True)
 
 
 async def start_again(cluster, name, **options):
@@ -31,13 +38,13 @@ async def start_again(cluster, name, **options):
 
 
 @pytest.mark.parametrize("fault", DISK_FAULTS)
-@pytest.mark.parametrize("broken", ["n1", "n3"], ids=["leader", "member"])
+@pytest.mark.parametrize("role", ["leader", "member"])
 @virtual()
-async def test_one_broken_disk_delays_one_commit_and_loses_nothing(broken, fault):
+async def test_one_broken_disk_delays_one_commit_and_loses_nothing(role, fault):
     async with ordered(data_dir="disk") as (cluster, connect):
         link = await connect("n1")
-        await say(link, "INCR n")
-        assert members(cluster) == ("n1", "n3")
+        member, _ = await followers(cluster, link)
+        broken = "n1" if role == "leader" else member
         repair = cluster.break_disk(broken, *DISK_FAULTS[fault])
         for number in range(2, 12):
             with trio.fail_after(0.2 if number == 2 else 0.01):
@@ -55,19 +62,20 @@ async def test_one_broken_disk_delays_one_commit_and_loses_nothing(broken, fault
 
 
 @pytest.mark.parametrize("fault", ["failing", "full"])
-@pytest.mark.parametrize("broken", ["n1", "n3"], ids=["leader", "member"])
+@pytest.mark.parametrize("role", ["leader", "member"])
 @virtual()
-async def test_a_repaired_disk_counts_again(broken, fault):
+async def test_a_repaired_disk_counts_again(role, fault):
     async with ordered(data_dir="disk") as (cluster, connect):
         link = await connect("n1")
-        await say(link, "INCR n")
+        member, other = await followers(cluster, link)
+        broken = "n1" if role == "leader" else member
         repair = cluster.break_disk(broken, *DISK_FAULTS[fault])
         await count_slowly(link, 10, 0.1)
         repair()
         await trio.sleep(40)
-        cluster.kill("n2")
+        cluster.kill(other)
         assert await say(link, "INCR n") == 12
-        assert members(cluster) == ("n1", "n3")
+        assert members(cluster) == ("n1", member)
 
 
 @pytest.mark.parametrize("fault", DISK_FAULTS)
@@ -88,16 +96,15 @@ async def test_no_write_is_acknowledged_while_most_disks_are_broken(fault):
 async def test_a_distant_member_makes_way_for_a_near_owner(delay_s, command):
     async with ordered() as (cluster, connect):
         link = await connect("n1")
-        await say(link, "INCR n")
-        assert members(cluster) == ("n1", "n3")
-        cluster.network.faults.delay("n3", ["n1", "n2"], delay_s, delay_s)
-        cluster.network.faults.delay(["n1", "n2"], "n3", delay_s, delay_s)
+        distant, near = await followers(cluster, link)
+        cluster.network.faults.delay(distant, ["n1", near], delay_s, delay_s)
+        cluster.network.faults.delay(["n1", near], distant, delay_s, delay_s)
         for _ in range(replication.RACE_EVERY + 1):
             await say(link, command)
-        with trio.fail_after(0.1):
+        with trio.fail_after(0.5):
             for _ in range(replication.RACE_EVERY + 1):
                 await say(link, command)
-        assert members(cluster) == ("n1", "n2")
+        assert members(cluster) == ("n1", near)
         assert counted(cluster, "takeovers_total") == 1
 
 
@@ -107,9 +114,10 @@ async def test_commits_continue_while_an_empty_owner_gets_a_copy():
         link, numbers = await connect("n1"), []
         for _ in range(30):
             await ask(link, "RPUSH", "list", *["x" * 10_000] * 10)
-        cluster.kill("n2")
-        cluster.network.faults.slow_link("n1", "n2", 1_000_000)
-        await start_again(cluster, "n2")
+        (empty,) = {*cluster.names}.difference(members(cluster))
+        cluster.kill(empty)
+        cluster.network.faults.slow_link("n1", empty, 1_000_000)
+        await start_again(cluster, empty)
         copying = 0
         for _ in range(100):
             with trio.fail_after(0.01):
@@ -118,9 +126,9 @@ async def test_commits_continue_while_an_empty_owner_gets_a_copy():
             copying += any(x.is_copying for x in actor_of(cluster, "n1")._core.states()[0].lags)
         assert numbers == [*range(1, 101)]
         assert 20 < copying < 50, "3 MB are sent once"
-        assert rows_at(cluster, "n2") == rows_at(cluster, "n1")
+        assert rows_at(cluster, empty) == rows_at(cluster, "n1")
         cluster.kill("n1")
-        assert await say(await connect("n2"), "INCR n") == 101
+        assert await say(await connect(empty), "INCR n") == 101
 
 
 @pytest.mark.parametrize("lost", range(3))

@@ -14,7 +14,7 @@ from cluster.redis.core.ordered.leading import queues
 from cluster.redis.core.ordered.table import RowTable
 from cluster.redis.topics.queues import NAMED_MAX, scrape
 from tests.cli.kit.simulated_shell import SimulatedShell
-from tests.redis.port.ordered.kit import ask, counted, ordered
+from tests.redis.port.ordered.kit import ask, counted, members, ordered
 from tests.redis.port.ports import say
 
 
@@ -75,9 +75,10 @@ async def test_a_backlog_outlives_its_leader_and_watching_reads_it_once_and_writ
         results = " ".join(f"result{at} {at}" for at in range(1200))
         await say(await connect("n1"), "RPUSH jobs a b c", f"MSET {results}")
         await trio.sleep(1)
+        _, member = members(cluster)
         cluster.kill("n1")
         await trio.sleep(0.1)
-        for leader in (None, "n3"):
+        for leader in (None, member):
             commits = counted(cluster, "commits_total")
             assert await listed(cluster, "length", "growth_per_s", "leader") == [
                 ("jobs", 3, 0, leader)
