@@ -70,9 +70,9 @@ def send_as_0_2_0(world, leader, number, *commands):
 
 
 def hand_over(world, leader, successor):
-    sender = world.nodes[leader].sender(16)
-    sender.leader._successor = successor
-    world.at(world.nodes[leader], sender._scheduler.nudge)
+    node = world.nodes[leader]
+    node.sender(16).leader._successor = successor
+    world.at(node, node.scheduler.nudge_all)
     world.run_for(0.5)
     assert world.nodes[successor].sender(16).leader
 

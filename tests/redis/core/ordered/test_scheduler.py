@@ -63,8 +63,10 @@ def test_a_request_wakes_only_the_flows_of_its_database(monkeypatch):
     write = world.submit("n1", [b"incr", b"n"], database=17)
     world.run_for(0.1)
     assert write["answers"] == [1]
-    own = [node.replicas[17].scheduler for node in world.nodes.values()]
-    assert woken - {*own} == {world.nodes["n1"].sender(17)._scheduler}
+    sender = world.nodes["n1"].sender(17)
+    replicas = [node.replicas[17].scheduler for node in world.nodes.values()]
+    assert sender._scheduler in woken
+    assert woken <= {*sender._scheduler.news_for, sender.leader._scheduler, *replicas}
 
 
 def write_large_values(world):

@@ -25,7 +25,8 @@ def run_and_check(core, run=OrderedDatabases.run):
     assert not core._host.outbox.has_messages, "a lost wake-up: a message was due"
     assert _work_of(core) == work, "a lost wake-up: work was due"
     new_times = _times_of(core)
-    assert new_times.keys() == times.keys(), "a lost wake-up: a flow was due to begin or end"
+    changed = [flow.__qualname__ for flow in new_times.keys() ^ times.keys()]
+    assert not changed, f"a lost wake-up: {changed} was due to begin or end"
     late = [flow.__qualname__ for flow in times if new_times[flow] + ROUNDING_S < times[flow]]
     if any(log.applied.index < log.committed for log in core._host.logs.values()):
         late = [each for each in late if each != "Replica._maintain"]  # it may apply entries lazily
