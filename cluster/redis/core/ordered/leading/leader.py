@@ -156,10 +156,10 @@ class DatabaseLeader:
             known = self._waiting.get(node) or self._under_way.get(node)
             return self.has_ended or known is None or known.number != number
 
-        yield from self._scheduler.wait_for(is_over, REPORT_S)
+        yield from self._scheduler.sleep(REPORT_S)
         while not is_over():
             self._host.outbox.send(node, self._database, BatchUnderWay(number, self._is_long()))
-            yield from self._scheduler.wait_for(is_over, REPORT_S)
+            yield from self._scheduler.sleep(REPORT_S)
 
     def _is_long(self) -> bool:
         """Whether the present commit began `LONG_S` ago, and no request has failed since."""

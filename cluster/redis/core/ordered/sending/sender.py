@@ -419,6 +419,9 @@ class DatabaseSender:
     def _exchange(self, message: TransactionBatch) -> Flow[None]:
         """Send the batch to one leader after the other, for as long as it needs an answer."""
         while self._needs_answer(message):
+            self._expire_sent()  # after a stall, this flow may be woken before `_keep_times`
+            if not self._needs_answer(message):
+                return
             if self._batch.has_overdue:
                 knows_clients = yield from self._give_up_abandoned_writes()
                 if not (knows_clients and self._needs_answer(message)):
