@@ -108,7 +108,7 @@ async def test_large_commands_of_several_nodes_take_turns_and_leave_nothing_behi
         gc.disable()  # a busy node seldom collects cycles
         try:
             await for_each(links, write_and_read)
-            await trio.sleep(1)
+            await trio.sleep(5)  # until the logs have been trimmed
             assert copies_of_value() == 6 * 3, "one row on each owner"
         finally:
             gc.enable()
