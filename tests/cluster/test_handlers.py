@@ -194,7 +194,7 @@ async def test_redis_commands_pass_the_port_and_the_leader(traces):
     handlers = [
         {each for way in traces.ways(chain).values() for each in way} for chain in chains.values()
     ]
-    assert all({"replicator ClientBatch", "link Outgoing"} <= each for each in handlers)
-    assert any("resp Replies" in each for each in handlers)
+    assert all("link Outgoing" in each for each in handlers)
+    assert {"replicator ClientBatch", "resp Replies"} <= handlers[-1]
     forwarded = {"ordered FromPort", "(reader) OrderedPart", "ordered OrderedHeard"}
-    assert any({*forwarded, "ordered Replies", "resp TransactionsEnded"} <= it for it in handlers)
+    assert all({*forwarded, "resp TransactionsEnded"} <= each for each in handlers[:2])

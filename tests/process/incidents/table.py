@@ -347,7 +347,11 @@ _ROWS = (
     ),
     Incident(
         failing_disk,
-        Cause({*DISK, "finds_its_disk_failing"}, {*OUTAGE, "saves_to_its_disk_again"}, slow_s=1.0),
+        Cause(
+            {*DISK, "finds_its_disk_failing"},
+            {*OUTAGE, "saves_to_its_disk_again", "ordered databases"},
+            slow_s=1.0,
+        ),
         (*DISKS, "--defect", "failing_disk"),
         silent=("traces",),  # the other two disks form the quorums
     ),
@@ -404,7 +408,7 @@ _ROWS = (
     ),
     Incident(
         hanging_disk,
-        Cause({*DISK, "disk_behind"}, OUTAGE, slow_s=1.0),
+        Cause({*DISK, "disk_behind"}, {*OUTAGE, "ordered databases"}, slow_s=1.0),
         (*DISKS, "--defect", "hanging_disk"),
     ),
     Incident(

@@ -212,8 +212,7 @@ async def test_a_database_without_clients_is_converted_and_returning_pages_are_r
         cluster.kill("n3")
         await trio.sleep(3 * RECHECK_S)
         assert cluster.logged(CONVERTED)
-        traces = [cluster[name].node.system.trace for name in cluster.names]
-        assert [x for each in traces for x in each.where(kind="decision", type="converts_database")]
+        assert "converts_database" in str([await cluster.ask(x, "story") for x in cluster.names])
         assert await old.stored_pages() == {}
         assert await ReservedSession(cluster, "n1").write([min(old.pages)]) is None
         await cluster.start("n3", seeds=("n1",), **OPTIONS)
