@@ -48,7 +48,7 @@ def test_the_limit_is_raised_as_far_as_it_is_allowed_and_of_use(limits):
     assert limits.now == (4096, 4096)
     limits.now = (1024, resource.RLIM_INFINITY)
     assert make_budget() == ConnectionBudget()
-    assert limits.now[0] == 11_408, "128 own, 10,000 for clients, 256 for HTTP, 1,024 for peers"
+    assert limits.now[0] == 11_488, "208 own, 10,000 for clients, 256 for HTTP, 1,024 for peers"
     limits.now = (20_000, 20_000)
     assert make_budget() == ConnectionBudget()
     assert limits.now == (20_000, 20_000), "it is never lowered"

@@ -213,3 +213,21 @@ def test_a_flush_is_taken_back_if_the_actor_crashes_at_any_pause_while_it_is_kep
     for _ in log.taking_back():
         pass
     assert dict(Rows(log.table).scan(b"", b"\xff")) == {b"a": b"1", b"b": b"1"}
+
+
+def test_a_former_owner_with_the_last_copy_keeps_it_and_leads():
+    world = hostile.World(0, ("n1", "n2", "n3", "n4", "n5", "n6"))
+    world.is_hostile = False
+    world.submit("n1", [b"set", b"a", b"1"])
+    world.run_for(5)
+    members = world.nodes["n1"].replicas[16].members
+    (survivor,) = {"n1", "n2", "n3"}.difference(members)
+    for name in members:
+        world.lose_disk(name)
+    world.use_owners(("n4", "n5", "n6"), ("n4", "n5", "n6"))
+    world.run_for(30)
+    assert world.logs[survivor][16].origin
+    read = world.submit("n4", [b"get", b"a"])
+    world.run_for(5)
+    assert read["answers"] == [b"1"]
+    assert world.log_events["POSSIBLE_LOSS"] == 1

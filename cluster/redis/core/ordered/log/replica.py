@@ -338,7 +338,8 @@ class Replica:
             except StoreFailedError:
                 continue
             is_needed = self._host.node in (registration.leader, *registration.members)
-            if registration.members and not (is_needed or self._is_owned() or self.log.lent):
+            is_moved = has_majority(self._host.owners(self.database).current, registration.members)
+            if is_moved and not (is_needed or self._is_owned() or self.log.lent):
                 self._forget()
                 if self._disk:
                     self._disk.delete()

@@ -93,11 +93,14 @@ class CandidateSearch:
             for node in unanswered():
                 host.outbox.send(node, self._database, LogSurvey(self._number))
             yield from self._scheduler.wait_for(lambda: not unanswered(), SURVEY_S)
-            if host.node in asked:
+            if host.node in asked or self._database in host.logs:
                 answers[host.node] = self._replica_of(self._database).surveyed(self._number)
             intact = _intact(registration, answers)
             is_enough = has_majority(owners.current, answers)
             is_certain = not registration.members or any(answers[x].is_confirmed for x in intact)
+            if registration.members and not (intact or unanswered()):
+                # After a forced removal, only a former owner may have the rows.
+                asked = [*dict.fromkeys((*asked, *host.reachable))]
             if not unanswered() or (is_enough and is_certain):
                 break
         if not is_enough:
@@ -113,7 +116,7 @@ class CandidateSearch:
         best = max(intact or self._latest(registration, answers), key=rank)
         term = max([registration.term, *(each.term for each in answers.values())])
         rooms = {x: size for x in owners.everyone if (size := host.memory.size_of(x))}
-        rooms |= {node: each.room_bytes for node, each in answers.items()}
+        rooms |= {x: each.room_bytes for x, each in answers.items() if x in owners.everyone}
         return Candidate(best, answers[best], best in intact, term, stamp, registration, rooms)
 
     def _latest(
@@ -121,8 +124,9 @@ class CandidateSearch:
     ) -> list[NodeId]:
         """Return the owners with the latest log, unless an absent one may have a better one."""
         host = self._host
+        owning = [x for x in host.owners(self._database).everyone if x in answers]
         if not registration.members:
-            return [*answers]
+            return owning
         lasts = {x: each.last for x, each in answers.items() if each.origin == registration.origin}
         awaited = registration.members + (() if lasts else host.owners(self._database).current)
         if absent := sorted({x for x in awaited if x not in answers and x in host.members()}):
@@ -130,7 +134,7 @@ class CandidateSearch:
                 f"only {' or '.join(absent)} may have its last commits: start that node, or "
                 "remove it from the ring to continue without them"
             )
-        return [node for node in lasts if lasts[node] == max(lasts.values())] or [*answers]
+        return [node for node in lasts if lasts[node] == max(lasts.values())] or owning
 
 
 def _intact(registration: Registration, answers: Mapping[NodeId, LogSurveyed]) -> list[NodeId]:
