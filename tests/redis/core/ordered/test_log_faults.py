@@ -1,11 +1,12 @@
 """Rare orders of events in the replicated log, each played on purpose."""
 
+import attrs
 import pytest
 
 from cluster.redis.core.ordered.chunking import parts_of
 from cluster.redis.core.ordered.log.entries import START
 from cluster.redis.core.ordered.log.follower import HEARTBEAT_S
-from cluster.redis.core.ordered.log.messages import LogCopy, LogStatus
+from cluster.redis.core.ordered.log.messages import LogAppend, LogCopy, LogStatus
 from cluster.redis.core.ordered.log.replica import RETRY_S
 from cluster.redis.core.ordered.log.stored import StoredLog
 from cluster.redis.core.ordered.rows import Rows
@@ -90,6 +91,24 @@ def test_a_restarted_member_waits_for_a_slow_one_that_may_have_more():
     world.still_until["n1"] = world.now + 0.5
     world.nodes["n2"].sender(16).route.lead_instead("n1")
     assert world.call("n2", b"get", b"a") == b"2"
+
+
+def test_a_member_with_an_old_disk_does_not_lead_if_a_later_commit_is_known(monkeypatch):
+    monkeypatch.setattr(hostile, "LIMITS", attrs.evolve(hostile.LIMITS, part_bytes=100_000))
+    monkeypatch.setattr(hostile.ModelDisk, "compact", lambda _: None)
+    monkeypatch.setattr(hostile, "run_and_check", lambda node: node.run())  # it wakes all flows
+    world = World(has_disks=True)
+    world.back_up("n2")
+    # Under load, every request has entries, and an owner applies several of them together.
+    world.is_lost = lambda *sent: isinstance(sent[2], LogAppend) and not sent[2].pieces
+    for value in (b"2", b"3"):
+        world.call("n1", b"set", b"a", value)
+    world.run_for(0.1)
+    world.is_lost = lambda *_: False
+    world.still_until["n1"] = world.now + 3
+    world.restore("n2")
+    world.nodes["n2"].sender(16).route.lead_instead("n1")
+    assert world.call("n2", b"get", b"a") == b"3"
 
 
 def test_a_late_copy_does_not_replace_the_log_of_a_member():

@@ -124,6 +124,8 @@ class Replica:
     def surveyed(self, number: int) -> LogSurveyed:
         """Answer a `LogSurvey`."""
         host, log = self._host, self.log
+        if log.apply_some():  # all known commits count when a restored member is judged
+            self.scheduler.nudge()
         is_well = not (host.is_degraded() or host.memory.is_overrun() or self.disk_failure)
         abilities = host.may_lead(), is_well, host.has_lua, host.limits.value_max
         term = max(self.promised, log.last.term)
