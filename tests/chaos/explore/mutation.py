@@ -49,9 +49,9 @@ def _function_at(tree, line):
 
 
 @contextlib.contextmanager
-def mutated(name):
+def mutated(name, mutants=MUTANTS):
     """Swap the code of the edited functions, so that all their importers get the mutant."""
-    mutant, sources = MUTANTS[name], {}
+    mutant, sources = mutants[name], {}
     with contextlib.ExitStack() as undo:
         for edit in (mutant, *mutant.get("also", ())):
             module = importlib.import_module(edit["file"].removesuffix(".py").replace("/", "."))

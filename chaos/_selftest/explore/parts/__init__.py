@@ -70,7 +70,8 @@ THEMES: Final[dict[str, tuple[str, str]]] = {
     "five-ballots": ("parts=ballots", "quiet registers five reorder restart ring"),
     "leaders": ("parts=ordered", "quiet"),
     "ordered": ("parts=ordered", "quiet reorder suspect restart ring pause refuse"),
-    "logs": ("parts=ordered logs=1", "quiet ring reorder suspect restart pause five"),
+    "logs": ("parts=ordered logs=1", "quiet reorder suspect restart pause ring five"),
+    "owners": ("parts=ordered logs=1", "quiet few reorder ring restart"),
     "keepers": ("parts=keepers nodes=2 ring=1", "quiet reorder"),
     "reboots": ("parts=expiry,reboots disks=1 nodes=3 ring=123", "quiet reorder repair"),
 }

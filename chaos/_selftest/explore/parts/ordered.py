@@ -33,6 +33,7 @@ from cluster.redis.core.ordered.table import RowTable
 from cluster.redis.core.ordered.transactions import Ending, Transaction, TransactionOutcome
 
 _COUNTERS: Final = (b"a", b"b")
+_LARGE: Final = (b"c", b"d")
 _LARGE_BYTES: Final = 7000
 """More than a leaf, a message to an owner, and the entries that are kept."""
 _CATCH_UP_MAX_S: Final = 20
@@ -48,7 +49,8 @@ class Ordered(WorldPart):
         """Those of killed nodes stay, since they have the saved logs."""
         self._emptied: Final = set[str]()
         """The nodes that have ever lost their log."""
-        self._rows_at: Final[dict[Position, dict[bytes, bytes]]] = {}
+        self._applied: Final[dict[int, tuple[Position, dict[bytes, bytes]]]] = {}
+        """By index: the position and the rows of the first log that has applied it."""
         self._checked: Final = set[Hashable]()
         self._given_up: Final[dict[OrderedNode, list[KeyOperation]]] = {}
         """By actor: its transactions whose outcome is unknown."""
@@ -68,7 +70,7 @@ class Ordered(WorldPart):
         self.actors[node.name] = OrderedNode(setup, node, self.counts, log, saved)
 
     def do_transact(self, name: str, kind: str = "incr") -> None:
-        """Begin a transaction: `get`, `poll`, `incr`, or `large`: that with a large value."""
+        """Begin a transaction: `get`, `poll`, `incr`, or `large`: that with large values."""
         world = self.world
         if node := world.awake(name):
             amount = 0 if kind in ("get", "poll") else 1 << len(world.history) % 50
@@ -80,8 +82,8 @@ class Ordered(WorldPart):
             commands = [
                 [b"incrby", key, b"%d" % amount] if amount else [b"get", key] for key in _COUNTERS
             ]
-            commands += [[b"set", b"ab", (b"%d" % began).ljust(_LARGE_BYTES)]] * (kind == "large")
-            commands += [[b"get", b"ab"]] * (kind == "get")
+            if kind == "large":
+                commands += [[b"set", key, (b"%d" % began).ljust(_LARGE_BYTES)] for key in _LARGE]
             if kind == "poll":
                 source = b"poll%d" % len(self._polls)
                 self._polls[source] = operation
@@ -192,9 +194,10 @@ class Ordered(WorldPart):
             return
         self._checked.add(state)
         # The table of a leader also has its uncommitted changes.
-        rows = _rows_of(log.table) if log.origin and not log.lent else None
-        if rows is not None and rows != self._rows_at.setdefault(log.applied, rows):
-            raise Broken("the rows at a position differ", f"{name} at {log.applied}")
+        if log.applied.index and not log.lent:
+            applied = log.applied, _rows_of(log.table)
+            if applied != self._applied.setdefault(log.applied.index, applied):
+                raise Broken("the committed rows differ", f"{name} at {log.applied}")
         values = b"".join(_rows_of(log.table, *log.entries_after(log.applied)).values())
         if lost := [each for each in marks if each not in values]:
             raise Broken("a member lacks an acknowledged write", f"{name}: {lost}")

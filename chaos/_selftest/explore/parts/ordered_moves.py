@@ -23,14 +23,14 @@ class OrderedMoves:
         """Draw a move. Without `logs=1`, about half of them concern batches."""
         moves = [
             *[self._transact] * 3, self._displace, self._leave_entry, self._replace_member,
-            self._restart_rival, self._fall_behind, self._respawn,
+            self._restart_rival, *[self._fall_behind] * 2, self._respawn, self._roll,
         ]  # fmt: skip
         if self._world.setup.options.get("logs"):
             moves += [self._stall_disk, self._cut_power]
         else:
             moves += [self._delay_batch, self._abandon_batch, self._delay_poll] * 2
-        if len(self._world.names) > self._world.setup.copies:
-            moves += [self._move_owners] * 2
+        if len(self._world.setup.ring) < len(self._world.names):
+            moves += [self._move_owners] * (2 if len(self._world.setup.ring) > 1 else 12)
         return self._rng.choice(moves)(self._rng, self._leader)
 
     def _member(self) -> str:
@@ -118,23 +118,31 @@ class OrderedMoves:
             yield from self._restart(name)
             yield "wait", rng.choice(("1", "55", "210", "3100"))
 
+    def _roll(self, rng: random.Random, leader: str) -> Iterator[Step]:
+        """Replace the members with empty nodes in turn, each as soon as the last one is ready."""
+        yield "transact", leader, rng.choice(_WRITES)
+        members = self._members()
+        for name in rng.sample(members, len(members)):
+            yield from (("kill", name), ("wipe", name), ("start", name), ("pull", name))
+            yield "wait", rng.choice(("1", "55", "3100"))
+
     def _fall_behind(self, rng: random.Random, leader: str) -> Iterator[Step]:
         """Let an owner miss entries, and catch up slowly while commits continue."""
         name = rng.choice(self._peers)
         yield from (("transact", leader, "incr"), ("hold", leader, name))
-        for _ in range(rng.choice((1, 2))):
-            yield from (("transact", leader, rng.choice(("incr", "large"))), ("wait", "210"))
-        yield rng.choice(("lose", "park", "repeat")), leader, name
-        yield from (("hold", leader, name, rng.choice("1234")), ("wait", "450"))
-        yield from self._hinder(leader, rng.choice((0, 0.5)))
-        yield from (("transact", leader, rng.choice(_WRITES)), ("wait", "55"))
-        yield rng.choice(("free", "park", "repeat")), leader, name
+        yield from (("transact", leader, rng.choice(("incr", "large", "large"))), ("wait", "210"))
+        yield rng.choice(("lose", "lose", "park", "repeat")), leader, name
+        yield from (("hold", leader, name, rng.choice("12334")), ("wait", "450"))
+        if rng.randrange(2):
+            yield from self._hinder(leader, rng.choice((0, 0.5)))
+            yield from (("transact", leader, rng.choice(_WRITES)), ("wait", "55"))
+        yield rng.choice(("lose", "lose", "park", "repeat")), leader, name
         yield "wait", "450"
 
     def _stall_disk(self, rng: random.Random, leader: str) -> Iterator[Step]:
         """Commit while disks hang, and perhaps compact their logs meanwhile."""
         yield "transact", leader, "incr"
-        names = rng.sample((leader, self._member()), rng.choice((1, 2)))
+        names = rng.choice(([leader], [self._member()], self._peers, self._world.names))
         yield from (("stall", name) for name in names)
         yield "transact", rng.choice(self._world.names), rng.choice(_WRITES)
         yield from (("compact", name) for name in names if rng.randrange(2))
@@ -150,7 +158,8 @@ class OrderedMoves:
     def _move_owners(self, rng: random.Random, leader: str) -> Iterator[Step]:
         """Change the ring as fast as it allows, while the leader is slow. Then stop old owners."""
         world = self._world
-        target = sorted(rng.sample(world.names, world.setup.copies))
+        size = min(rng.choice((len(world.setup.ring), world.setup.copies)), len(world.names))
+        target = sorted(rng.sample(world.names, size))
         driver = rng.choice(target)
         yield "transact", leader, rng.choice(_WRITES)
         yield from self._hinder(leader, rng.choice((0, 0, 0.5)))
@@ -158,8 +167,10 @@ class OrderedMoves:
         yield from (("pull", name) for name in target)
         for _ in range(rng.choice((0, 1, 2))):
             yield "wait", rng.choice(("55", "210", "1100"))
-            yield from self._hinder(leader, rng.choice((0, 0.5)))
+            yield from self._hinder(leader, rng.choice((0, 0, 0.5)))
+            yield from (("stall", name) for name in target if not rng.randrange(3))
             yield from (("transact", leader, "incr"), ("wait", rng.choice(("1", "210"))))
+        yield from [("hold", driver, leader)] * rng.randrange(2)
         yield "ring", driver, "finish" if rng.randrange(6) else "cancel"
         for name in (*(x for x in world.names if x not in target), rng.choice(target)):
             yield from [("kill", name), ("wipe", name)] * rng.choice((0, 1, 1))
@@ -198,9 +209,9 @@ class OrderedMoves:
 
     def _abandon_batch(self, rng: random.Random, leader: str) -> Iterator[Step]:
         """Let a node give a batch up, and read. The batch arrives later, perhaps in a new term."""
-        name = rng.choice(self._peers)
-        peers = [each for each in self._world.names if each != name]
         yield "transact", leader, "get"
+        name = self._member()
+        peers = [each for each in self._world.names if each != name]
         yield "transact", name, "get"
         yield from (("hold", name, peer) for peer in peers)
         yield "transact", name, "incr"
