@@ -30,6 +30,7 @@ from cluster.redis.core.ordered.sending.pending import PendingTransaction
 from cluster.redis.core.ordered.transactions import Ending, Transaction
 from cluster.redis.core.register_steps import KEY_COMMANDS
 from cluster.redis.ordered.coroutine import as_coroutine
+from tests.chaos.explore.mutation import mutated
 from tests.redis.core.ordered.wake_ups import run_and_check
 
 NODES = ("n1", "n2", "n3")
@@ -263,11 +264,15 @@ def disturb(world):
             world.cut_power(each)
     elif dice < 0.17 and may_forget:
         world.lose_disk(name)
-    elif dice < 0.25 and may_forget and is_outdated(world, name):
+    elif dice < 0.35 and may_forget and name in owners.current and is_outdated(world, name):
         world.restore(name)
-    elif 0.25 < dice < 0.35 and world.has_disks:
-        world.back_up(name)
-    elif 0.35 < dice < (0.5 if world.broken_links else 0.39):
+        node = world.nodes[name]
+        leader = rng.choice([each for each in owners.current if each != name] or [name])
+        world.at(node, lambda: node.sender(16).route.lead_instead(leader))
+    elif 0.35 < dice < 0.45 and world.has_disks:
+        for each in world.names:
+            world.back_up(each)
+    elif 0.45 < dice < (0.6 if world.broken_links else 0.49):
         world.toggle_link(*sorted(next(iter(world.broken_links), rng.sample(world.names, 2))))
     elif owners.current == owners.target:
         if dice > 0.95 and len({*world.views.values()}) == 1:
@@ -366,3 +371,69 @@ def test_transactions_have_one_order_and_the_owners_converge():
     for name in ("repeats", "takeovers", "slices", "answers_held"):
         assert sum(getattr(world.counts, name) for _, world in results) > 12, name
     assert sum(world.log_events["COPYING"] for _, world in results) > 12
+
+
+def interrupt(crash, slices):
+    """Compact the log of a leader after some slices of a transaction, and then crash it.
+
+    Returns False if the transaction has fewer slices.
+    """
+    world = World(0, has_disks=True)
+    world.is_hostile = False
+    world.submit("n1", [b"set", b"a", bytes(1900)], [b"sadd", b"b", b"1", b"2"])
+    world.run_for(1)
+    look = [b"get", b"a"], [b"scard", b"b"], [b"exists", b"c"]
+    changes = [b"setrange", b"a", b"5", b"x"], [b"sadd", b"b", b"3"], [b"set", b"c", b"1"]
+    until = world.counts.slices + slices
+    entry = world.submit("n1", *changes, [b"flushdb"], *changes)
+    while world.counts.slices < until and "ending" not in entry:
+        world.run_for(0.0001)
+    node = world.nodes["n1"]
+    if not world.logs["n1"][16].lent.is_held:
+        return False
+    disk = node.replicas[16]._disk
+    world.at(node, disk.compact)
+    world.at(node, disk.save_next)
+    crash(world, "n1")
+    read = world.submit("n1", *look)
+    world.run_for(3)
+    assert read["answers"] == [bytes(1900), 2, 0]
+    check_copies(world)
+    return True
+
+
+@pytest.mark.parametrize("crash", [World.restart, World.cut_power])
+def test_a_transaction_leaves_no_trace_if_its_leader_crashes_after_any_slice(crash):
+    assert next(slices for slices in count(1) if not interrupt(crash, slices)) > 5
+
+
+def play_some_seeds():
+    for seed in range(1, 40, 2):  # these have disks
+        play(seed)
+
+
+PLANTED = {
+    "restored member is intact": (
+        "takeover", "members\n        and each.last", "members or False and each.last",
+        play_some_seeds,
+    ),
+    "old owner keeps its rows": (
+        "replica", "if self._is_owned() or not", "if True or not", play_some_seeds
+    ),
+    "image within a transaction": (
+        "replica", "(rows.is_held or rows.mark())", "False", partial(interrupt, World.cut_power, 4)
+    ),
+    "transaction is not taken back": (
+        "stored", "rows.undo(0)", "pass", partial(interrupt, World.restart, 4)
+    ),
+}  # fmt: skip
+"""Bugs beyond the explorer's reach: the module in `log`, the edit, and what must then fail."""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", PLANTED)
+def test_a_planted_bug_is_found(name):
+    module, old, new, find = PLANTED[name]
+    edit = {"file": f"cluster/redis/core/ordered/log/{module}.py", "old": old, "new": new}
+    with mutated(name, {name: edit}), pytest.raises(AssertionError):
+        find()
