@@ -130,7 +130,8 @@ class OrderedMoves:
         """Let an owner miss entries, and catch up slowly while commits continue."""
         name = rng.choice(self._peers)
         yield from (("transact", leader, "incr"), ("hold", leader, name))
-        yield from (("transact", leader, rng.choice(("incr", "large", "large"))), ("wait", "210"))
+        for kind in rng.choice((["incr"], ["large", "large"], ["large", "large"])):
+            yield from (("transact", leader, kind), ("wait", "210"))
         yield rng.choice(("lose", "lose", "park", "repeat")), leader, name
         yield from (("hold", leader, name, rng.choice("12334")), ("wait", "450"))
         if rng.randrange(2):
