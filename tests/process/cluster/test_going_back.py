@@ -30,6 +30,7 @@ from tests.process.cluster.test_rolling_upgrade import (
     run_every_kind,
 )
 from tests.process.kit import every_kind
+from tests.process.kit.breaking import page
 from tests.process.kit.raw import PATIENCE_S, UNHURRIED
 
 pytestmark = pytest.mark.process
@@ -138,8 +139,8 @@ async def assert_the_last_release_has_all_but_logs(machines, node, hyperloglogs)
     with redis_at(node) as client:
         assert client.get("visitors") == hyperloglogs[0]
         assert client.set("claimed", "free", nx=True)
-    with redis_at(node, 17) as client, pytest.raises(redis.RedisError, match="a later release"):
-        client.dbsize()
+    databases = (await page(node, "/dist/databases"))["databases"]
+    assert ["a later release" in each["error"] for each in databases] == [True, True]
 
 
 async def export(node, backup):
@@ -214,7 +215,8 @@ async def test_the_last_release_takes_back_a_database_that_does_not_fit(machines
     values = {b"%d" % number: bytes(10_000) for number in range(1900)}
     for name in ("n4", "n5"):
         (machines.folder / name).symlink_to(machines.earlier)
-    async with machines.cluster_of(machines.earlier, "--memory-max", "16MiB", nodes=5) as cluster:
+    sizes = "--memory-max", "16MiB", "--value-max", "1MiB"
+    async with machines.cluster_of(machines.earlier, *sizes, nodes=5) as cluster:
         first = cluster.nodes[0]
         with redis_at(first, 16) as client:
             for keys in batched(values, 20, strict=False):
@@ -246,8 +248,8 @@ def test_the_manual_names_every_option_that_the_last_release_refuses(machines):
         text = subprocess.check_output(command, text=True)
         return set(re.findall(r"^  (--[a-z-]+)", text, re.MULTILINE))
 
-    page = (ROOT / "docs" / "operating" / "upgrading.md").read_text()
-    section = page.partition("\n## Going back\n")[2].partition("\n## ")[0]
+    manual = (ROOT / "docs" / "operating" / "upgrading.md").read_text()
+    section = manual.partition("\n## Going back\n")[2].partition("\n## ")[0]
     named = set(re.findall(r"`(--[a-z-]+)", section))
     assert options_of(ROOT) - options_of(machines.earlier) <= named
 
