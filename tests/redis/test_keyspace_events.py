@@ -213,7 +213,8 @@ async def test_handovers_under_load_cut_no_subscriber_off():
             nursery.start_soon(count_at, node)
         for old, new in pairwise(cluster.names * 4):
             assert {*await heard(subscriber, 0.3)} == {"__keyspace@0__:n incrby"}
-            behaviour_of(cluster[old], "ordered", OrderedActor)._used[16].leader._ask_to_lead(new)
+            leader = behaviour_of(cluster[old], "ordered", OrderedActor)._used[16].leader
+            leader._successor = new  # it acts after its next commit
         nursery.cancel_scope.cancel()
 
 
