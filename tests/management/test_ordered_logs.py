@@ -3,15 +3,14 @@
 import errno
 import json
 import re
+from functools import partial
 
 import pytest
 import trio
 
 from actors.testing import virtual
-from cluster.core.messages.ordered import OrderedPart
 from cluster.core.telemetry.history import total_of
-from cluster.management.fault_marks import messages_in
-from cluster.redis.core.ordered.chunking import batch_of
+from cluster.management.fault_marks import mark
 from tests.cli.kit.simulated_shell import SimulatedShell
 from tests.cluster.ring.test_ordered_rows import RESP, copies_are_lost, restart
 from tests.redis.port.ordered.kit import ask, ordered
@@ -161,13 +160,6 @@ async def test_a_trace_shows_the_append_and_blames_the_slowest_disk():
             mend = cluster.break_disk(slow, delay_s=0.1, failure=0)
             assert f"the disk of {slow}" in (await traced())["why"]
             mend()
-        await trio.sleep(3)
-        # The trace of a fault names the request in each frame that it has hit.
-        *_, attempt = cluster["n1"].node.system.trace.where(kind="attempt", type="LogAppend")
-        carriers = {
-            source
-            for _, source, _, frame, _ in cluster.frames
-            for each in messages_in(frame)
-            if isinstance(each, OrderedPart) and batch_of(each) == attempt.message_id
-        }
-        assert carriers == {"n1", attempt.outcome}
+        cluster.network.faults.on_hit = partial(mark, cluster["n1"].node.system.trace)
+        cluster.network.faults.delay("n1", member, 0.1, 0.1).rule.tally.text = "slow link"
+        assert f"for {member}: delayed (fault: slow link)" in (await traced())["why"]
