@@ -51,6 +51,7 @@ from cluster.redis.core.ordered.transactions import (
     NotLeading,
     OrderedMessage,
     Relayed,
+    TookOver,
     Transaction,
     TransactionBatch,
     TransactionKind,
@@ -289,6 +290,8 @@ class OrderedDatabases:
                 self.sender(database).route.lead_instead(node)
         elif isinstance(message, AskToLead):
             self.sender(database).route.on_asked(message.term)
+            if leader:  # that node has given this one up, and has found no other candidate
+                self._host.outbox.send(node, database, TookOver())
         elif isinstance(message, EventsCommitted):
             self._host.on_events(database, message)
         elif sender or isinstance(message, CheckRecords):

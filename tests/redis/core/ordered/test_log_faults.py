@@ -3,6 +3,7 @@
 import attrs
 import pytest
 
+from cluster.core.messages.operations import FailureCode, Refused
 from cluster.redis.core.ordered.chunking import parts_of
 from cluster.redis.core.ordered.log.entries import START
 from cluster.redis.core.ordered.log.follower import HEARTBEAT_S
@@ -250,3 +251,33 @@ def test_a_former_owner_with_the_last_copy_keeps_it_and_leads():
     world.run_for(5)
     assert read["answers"] == [b"1"]
     assert world.log_events["POSSIBLE_LOSS"] == 1
+
+
+def test_a_node_returns_to_a_silent_leader_if_no_other_owner_can_lead():
+    world = hostile.World(0, owners=("n1",))
+    world.is_hostile = False
+    world.submit("n2", [b"set", b"a", b"1"])
+    world.run_for(1)
+    deliver, world.deliver = world.deliver, lambda *_: None
+    world.submit("n2", [b"get", b"a"])
+    world.run_for(10)
+    world.deliver = deliver
+    read = world.submit("n2", [b"get", b"a"])
+    world.run_for(5)
+    assert read.get("answers") == [b"1"]
+
+
+def test_a_node_that_is_asked_to_lead_pauses_while_the_register_cannot_be_read():
+    world, requests = hostile.World(0), []
+    world.is_hostile = False
+
+    def refuse(node, request):
+        requests.append(request)
+        refusal = Refused(request.request_id, FailureCode.UNAVAILABLE, "no quorum")
+        world.at(node, lambda: node.scheduler.on_reply(refusal))
+
+    world.serve = refuse
+    world.nodes["n1"].sender(16).route.on_asked(0)
+    world.submit("n1", [b"get", b"a"])
+    world.run_for(3)
+    assert 0 < len(requests) < 30

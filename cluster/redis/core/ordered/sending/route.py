@@ -178,7 +178,7 @@ class LeaderRoute:
             if self.target is None:
                 yield from self._follow_or_replace(*(yield from self._store.read()))
         except StoreFailedError as error:
-            self.obstacle = str(error)
+            self.obstacle, self._asked_in = str(error), None  # so the next attempt pauses
             self._checks.postpone()
 
     def _follow_or_replace(self, stamp: Stamp, registration: Registration) -> Flow[None]:
