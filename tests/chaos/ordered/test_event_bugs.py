@@ -3,6 +3,9 @@
 `search_runs` plants a bug, and fails unless some run violates the given properties.
 """
 
+from contextlib import ExitStack
+from itertools import repeat
+from math import inf
 from unittest.mock import patch
 
 import attrs
@@ -15,6 +18,7 @@ from cluster.redis.core.event_setting import OFF
 from cluster.redis.core.ordered.events.announcing import EventAnnouncer
 from cluster.redis.core.ordered.events.chains import ChainLink, EventChain
 from cluster.redis.core.ordered.events.log import KeyEventLog
+from cluster.redis.core.ordered.log.replication import Replication
 from cluster.redis.keyspace_events import KeyspaceEvents
 from cluster.redis.ordered.actor import OrderedActor
 from tests.chaos.kit.search import search_runs
@@ -89,24 +93,24 @@ async def lost_events(world):
 
 async def lost_last_events(world):
     """No later event shows the gap before the subscribers have waited too long."""
-    async with world.transactions(**LOAD):
-        await world.sleep(1)
-        deaf = world.drop("n*", "n*", rate=1.0, message="OrderedPart")
-        await world.sleep(0.5)
-    await world.sleep(40)
-    deaf.stop()
+    with ExitStack() as stack:
+        async with world.transactions(**LOAD):
+            await world.sleep(1)
+            # Dropping messages by their type would stop the commits, too.
+            stack.enter_context(patch.object(EventAnnouncer, "send", lambda *_: None))
+            await world.sleep(0.5)
+        await world.sleep(40)
 
 
 async def failing_commits(world):
-    """The commit of a stamp hangs until it is given up, and then its leader forgets it."""
+    """The commit of a stamp hangs, and then its leader loses its memory."""
     async with world.transactions(**LOAD | {"clients": 1, "rate": 0.5}):
         for _ in range(2):
             await world.sleep(1)
-            stuck = world.drop("n*", "n*", rate=1.0, message="OrderedPart")
-            await world.sleep(0.5)
-            (gone,) = await world.power_cut(await leader_of(world))
+            with patch.object(Replication, "commit", lambda *_: repeat(inf)):
+                await world.sleep(0.5)
+                (gone,) = await world.power_cut(await leader_of(world))
             await world.sleep(8)
-            stuck.stop()
             await world.restart(gone)
             await world.sleep(3)
 
