@@ -2,6 +2,7 @@
 
 from contextlib import contextmanager
 from math import inf
+from types import SimpleNamespace
 from unittest.mock import patch
 
 import msgpack
@@ -88,11 +89,10 @@ def members_outlive_their_key():
 
 
 def followers_delete_nothing():
-    def apply_chunk(table, chunk):
-        changes = msgpack.unpackb(chunk) or {}
-        return len(table.change({key: each for key, each in changes.items() if each is not None}))
+    def unpackb(chunk):
+        return {key: each for key, each in msgpack.unpackb(chunk).items() if each is not None}
 
-    return _impatient(patch.object(stored, "apply_chunk", apply_chunk))
+    return _impatient(patch.object(stored, "msgpack", SimpleNamespace(unpackb=unpackb)))
 
 
 def former_owners_keep_their_rows():

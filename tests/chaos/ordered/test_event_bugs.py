@@ -18,6 +18,7 @@ from cluster.redis.core.event_setting import OFF
 from cluster.redis.core.ordered.events.announcing import EventAnnouncer
 from cluster.redis.core.ordered.events.chains import ChainLink, EventChain
 from cluster.redis.core.ordered.events.log import KeyEventLog
+from cluster.redis.core.ordered.leading import execution
 from cluster.redis.core.ordered.log.replication import Replication
 from cluster.redis.keyspace_events import KeyspaceEvents
 from cluster.redis.ordered.actor import OrderedActor
@@ -115,6 +116,13 @@ async def failing_commits(world):
             await world.sleep(3)
 
 
+async def sliced_stamps(world):
+    """Even short transactions are undone halfway, and run again in slices."""
+    with patch.object(execution, "SLICES_AT_ONCE", 1):
+        async with world.transactions(**LOAD):
+            await world.sleep(3)
+
+
 async def power_cut(world):
     """The disks keep the setting."""
     async with world.transactions(**LOAD):
@@ -148,7 +156,7 @@ def hand_over(world, node):
         (gaps_are_passed_over, lost_events),
         (heads_are_not_checked, lost_last_events),
         (events_precede_their_commit, failing_commits),
-        (events_are_not_undone, handovers),
+        (events_are_not_undone, sliced_stamps),
         (expiry_has_no_event, lost_events),
         (new_leaders_forget_the_setting, failing_commits),
         (new_leaders_begin_a_new_chain, handovers),
@@ -160,7 +168,7 @@ def test_the_checker_finds(bug, faults, seeds):
 
 
 @pytest.mark.parametrize(
-    "faults", [lost_events, lost_last_events, failing_commits, power_cut, handovers]
+    "faults", [lost_events, lost_last_events, failing_commits, sliced_stamps, power_cut, handovers]
 )
 def test_without_a_bug_the_same_faults_do_no_harm(faults):
     run = play(faults, 0)

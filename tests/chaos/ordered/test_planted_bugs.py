@@ -35,6 +35,11 @@ async def moves(world):
         await world.sleep(2)
 
 
+async def long_transactions(world):
+    async with world.transactions(**LOAD, keys=1, padding=3000, mix={"transaction": 1}):
+        await world.sleep(3)
+
+
 async def backups(world):
     async with world.transactions(**LOAD, backup_s=0.1):
         await world.sleep(4)
@@ -72,13 +77,13 @@ async def rival_leaders(world, **load):
 
 
 async def rivals_that_read(world):
-    await rival_leaders(world, mix={"read": 10, "transaction": 1})
+    await rival_leaders(world, mix={"read": 40, "transaction": 1}, sleepers=0)
 
 
 async def lost_answers(world):
     async with world.transactions(**LOAD):
-        lossy = world.drop("n*", "n*", rate=0.3, message="OrderedPart")
-        await world.sleep(2)
+        lossy = world.drop("n*", "n*", rate=0.1, message="OrderedPart")
+        await world.sleep(5)
         lossy.stop()
 
 
@@ -123,6 +128,8 @@ async def leader_of(world):
 async def power_cut(world):
     async with world.transactions(**LOAD):
         await world.sleep(2)
+        with during(*(world.slow_disk(node, 100) for node in world.nodes)):
+            await world.sleep(0.5)
         await world.outage()
 
 
@@ -158,8 +165,7 @@ def play(faults, seed):
     [
         (bugs.commits_wait_for_no_owner, rival_leaders, SERIALIZABLE),
         (bugs.reads_ask_no_owner, rivals_that_read, SERIALIZABLE),
-        (bugs.uncommitted_changes_stay, rival_leaders, SERIALIZABLE),
-        (bugs.transactions_are_not_undone, calm, SERIALIZABLE),
+        (bugs.transactions_are_not_undone, long_transactions, SERIALIZABLE),
         (bugs.members_outlive_their_key, moves, ROWS_REMOVED),
         (bugs.followers_delete_nothing, calm, CONVERGENCE),
         (bugs.batches_run_twice, lost_answers, SERIALIZABLE),

@@ -16,6 +16,7 @@ from cluster.redis.ordered.actor import OrderedActor
 from tests.cli.backups.test_backup import run
 from tests.cli.backups.test_ordered import TASKS, call, with_queue
 from tests.cluster.kit.memory_cluster import memory_cluster
+from tests.redis.core.ordered.migration.test_conversion import OldDatabase
 
 RESP = {"resp": "0.0.0.0:6379"}
 
@@ -106,6 +107,18 @@ async def test_reading_does_not_create_a_database():
         page = await next_page(cluster, "n1")
         assert (page["pieces"], page["cursor"]) == ([], None)
         assert (await cluster.ask("n1", "databases"))["databases"] == []
+
+
+@pytest.mark.slow
+@virtual()
+async def test_an_unconverted_database_with_a_lost_page_does_not_end_the_export():
+    async with with_queue(3, **RESP) as cluster:
+        old = OldDatabase(cluster, number=17)
+        await old.store(lost=[min(old.pages)])
+        ran = await run(cluster, "export", "-")
+    assert (ran.code, "some pages of ordered database 17 cannot be read" in ran.err) == (1, True)
+    assert [part.incomplete for part in parts_of(ran.out) if part.incomplete] == [17]
+    assert tasks_in(each for part in parts_of(ran.out) for each in part.pieces) == TASKS
 
 
 @pytest.mark.slow
