@@ -212,18 +212,17 @@ async def test_an_unfinished_upgrade_is_rolled_back_under_load_and_repeated(mach
 @pytest.mark.nightly
 async def test_the_last_release_takes_back_a_database_that_does_not_fit(machines):
     """The pages are spread over five nodes, but each owner of a log would need all of them."""
-    values = {b"%d" % number: bytes(10_000) for number in range(1900)}
+    values = {b"%d" % number: bytes(100_000) for number in range(540)}
     for name in ("n4", "n5"):
         (machines.folder / name).symlink_to(machines.earlier)
-    sizes = "--memory-max", "16MiB", "--value-max", "1MiB"
-    async with machines.cluster_of(machines.earlier, *sizes, nodes=5) as cluster:
+    async with machines.cluster_of(machines.earlier, "--memory-max", "48MiB", nodes=5) as cluster:
         first = cluster.nodes[0]
         with redis_at(first, 16) as client:
-            for keys in batched(values, 20, strict=False):
+            for keys in batched(values, 5, strict=False):
                 client.mset({key: values[key] for key in keys})
         await at_all_nodes(cluster, NodeProcess.kill)
         await at_all_nodes(cluster, lambda node: machines.start_with(ROOT, node))
-        with redis_at(first, 16) as client, pytest.raises(redis.RedisError, match="needs 19 MiB"):
+        with redis_at(first, 16) as client, pytest.raises(redis.RedisError, match="needs 52 MiB"):
             client.dbsize()
         await machines.change(machines.earlier, cluster, cluster.nodes[-1])
         await trio.sleep(1)  # until the node that refuses commands has noticed it
