@@ -3,7 +3,7 @@
 import re
 import shutil
 import subprocess
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from itertools import batched
 from pathlib import Path
 
@@ -30,7 +30,7 @@ from tests.process.cluster.test_rolling_upgrade import (
     run_every_kind,
 )
 from tests.process.kit import every_kind
-from tests.process.kit.breaking import page
+from tests.process.kit.breaking import page, wait_until
 from tests.process.kit.raw import PATIENCE_S, UNHURRIED
 
 pytestmark = pytest.mark.process
@@ -209,6 +209,11 @@ async def test_an_unfinished_upgrade_is_rolled_back_under_load_and_repeated(mach
                 assert client.pfcount("visitors") == 3
 
 
+async def can_read(client):
+    with suppress(redis.exceptions.ClusterError):
+        return await trio.to_thread.run_sync(client.dbsize)
+
+
 @pytest.mark.nightly
 async def test_the_last_release_takes_back_a_database_that_does_not_fit(machines):
     """The pages are spread over five nodes, but each owner of a log would need all of them."""
@@ -225,9 +230,9 @@ async def test_the_last_release_takes_back_a_database_that_does_not_fit(machines
         with redis_at(first, 16) as client, pytest.raises(redis.RedisError, match="needs 52 MiB"):
             client.dbsize()
         await machines.change(machines.earlier, cluster, cluster.nodes[-1])
-        await trio.sleep(1)  # until the node that refuses commands has noticed it
         with redis_at(first, 16) as client:
-            assert client.mget(values) == [*values.values()]
+            await wait_until(can_read, client)
+            assert {key: client.get(key) for key in values} == values
 
 
 @pytest.mark.nightly
