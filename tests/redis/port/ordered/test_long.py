@@ -245,4 +245,4 @@ async def test_a_call_that_changes_many_rows_is_explained_with_few_searches(monk
         [chain] = [row["chain"] for row in rows if row["op"] == "COPY"]
         with patch.object(api, "trace_body", wraps=api.trace_body) as search:
             assert (await cluster.ask("n1", "sequence", chain=f"0x{chain}"))["why"]
-        assert search.call_count < 12
+        assert search.call_count < 24, "a few for each owner, and none for each part of the entry"

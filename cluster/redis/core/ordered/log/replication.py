@@ -466,9 +466,10 @@ class Replication:
             members if self._lives else (), self._owners.epoch, pieces,
         )  # fmt: skip
         self._host.outbox.send(follower.node, self._replica.database, append)
-        # A further request that only polls the owner's disk is not traced.
-        is_poll = not pieces and follower.needed <= follower.traced < follower.number
-        if follower.node in self._urgent and not is_poll:
+        # A further request that polls the owner's disk or continues an entry is not traced.
+        begins_entry = pieces and not pieces[0].at
+        is_further = not begins_entry and follower.needed <= follower.traced < follower.number
+        if follower.node in self._urgent and not is_further:
             follower.traced = follower.number
             self._trace("attempt", "LogAppend", follower)
 
