@@ -150,8 +150,9 @@ class OrderedMoves:
         yield "wait", rng.choice(("1", "55", "210"))
         yield from (("sync", name) for name in names if rng.randrange(3))
 
-    def _cut_power(self, rng: random.Random, _: str) -> Iterator[Step]:
-        """Let all nodes load their logs again."""
+    def _cut_power(self, rng: random.Random, leader: str) -> Iterator[Step]:
+        """Let all nodes load their logs again, after a write."""
+        yield "transact", leader, rng.choice(_WRITES)
         names = rng.sample(self._world.names, len(self._world.names))
         yield from (("compact", name) for name in names if not rng.randrange(3))
         yield from (("respawn", name, "disk") for name in names)
