@@ -32,7 +32,7 @@ OPEN_MAX: Final = 10_240
 
 OWN_MAX: Final = 208
 """Descriptors for files, listeners, the event loop and name lookups, and for connections that are
-being refused, of which there are at most 32 per port. The log of each ordered database takes five."""
+being refused, of which there are at most 32 per port. Each ordered database takes five."""
 
 PER_RELAYED: Final = 3
 """Descriptors of a connection by `--transport`: one of its stream, and a socket pair."""

@@ -348,7 +348,7 @@ class OrderedAccess:
 
     async def used(self) -> list[int]:
         """The databases that have ever been used; raises `ClusterError`."""
-        return await ask(ordered_ref(self.node), ListDatabases(), inf)
+        return [*await ask(ordered_ref(self.node), ListDatabases(), inf)]
 
     async def flush_all(self, identity: Identity, databases: Container[int]) -> None:
         """Empty these ordered databases, as far as an identity may."""

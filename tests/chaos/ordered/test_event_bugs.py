@@ -19,7 +19,7 @@ from cluster.redis.core.ordered.events.announcing import EventAnnouncer
 from cluster.redis.core.ordered.events.chains import ChainLink, EventChain
 from cluster.redis.core.ordered.events.log import KeyEventLog
 from cluster.redis.core.ordered.leading import execution
-from cluster.redis.core.ordered.log.replication import Replication
+from cluster.redis.core.ordered.replicating.replication import Replication
 from cluster.redis.keyspace_events import KeyspaceEvents
 from cluster.redis.ordered.actor import OrderedActor
 from tests.chaos.kit.search import search_runs

@@ -10,7 +10,7 @@ from actors.testing import virtual
 from cluster.cli.commands.survey import waiting_line
 from cluster.core.reserved_keys import DATABASES
 from cluster.errors import InvalidValue, Unavailable
-from cluster.redis.core.ordered.log.replica import Replica
+from cluster.redis.core.ordered.replicating.replica import Replica
 from tests.cluster.kit.ring_changes import add_guest
 from tests.redis.port.ordered.kit import ask, ordered
 

@@ -23,7 +23,8 @@ from chaos._selftest.explore.world import World, WorldPart
 from cluster.core.reserved_keys import register_key
 from cluster.core.storage.record import value_of
 from cluster.redis.core.commands.answers import decoded
-from cluster.redis.core.ordered.log.entries import Entry, Position, apply_chunk
+from cluster.redis.core.ordered.changes import apply_chunk
+from cluster.redis.core.ordered.log.entries import Entry, Position
 from cluster.redis.core.ordered.log.register import Registration, registration_of
 from cluster.redis.core.ordered.log.stored import StoredLog
 from cluster.redis.core.ordered.rows import Rows

@@ -23,9 +23,9 @@ from cluster.redis.core.ordered.log.messages import (
     LogSurvey,
 )
 from cluster.redis.core.ordered.log.register import Registration
-from cluster.redis.core.ordered.log.replication import Replication
 from cluster.redis.core.ordered.log.reports import ReplicaState
 from cluster.redis.core.ordered.migration.old_pages import old_head_of
+from cluster.redis.core.ordered.replicating.replication import Replication
 from cluster.redis.core.ordered.rows import Rows
 from cluster.redis.core.ordered.runtime.flows import Flow, answer_in
 from cluster.redis.core.ordered.runtime.host import OrderedHost

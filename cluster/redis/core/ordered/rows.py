@@ -15,8 +15,8 @@ import attrs
 from sortedcontainers import SortedSet
 
 from cluster.core.types import CoreError
+from cluster.redis.core.ordered.changes import UncommittedChanges
 from cluster.redis.core.ordered.consumer_activity import ConsumerVisits
-from cluster.redis.core.ordered.log.changes import UncommittedChanges
 from cluster.redis.core.ordered.table import Changes, Columns, Row, RowTable
 
 STEP_BYTES: Final = 1024
@@ -228,9 +228,10 @@ class Rows:
 
     def _edit(self, key: bytes, size_bytes: int, parts: Mapping[int, bytes | bytearray]) -> None:
         """Resize a draft and overwrite parts of it. The table must see the change of its size."""
-        ((_, value),) = self.table.change({key: b""})
+        ((_, found),) = self.table.change({key: b""})
+        value = cast("bytes | bytearray", found)
         # A small draft has become an ordinary value if its leaf was packed meanwhile.
-        draft = value if isinstance(value, bytearray) else bytearray(value or b"")
+        draft = value if isinstance(value, bytearray) else bytearray(value)
         draft.resize(size_bytes)
         for offset, part in parts.items():
             draft[offset : offset + len(part)] = part
@@ -288,7 +289,8 @@ class Rows:
         """Report the present values of some keys, given their earlier ones."""
         kept = dict(zip(replaced, map(self.table.get, replaced), strict=True))
         if bytearray in map(type, kept.values()):
-            drafts = {key: bytes(each) for key, each in kept.items() if type(each) is bytearray}
+            values: Mapping[bytes, object] = kept
+            drafts = {key: bytes(each) for key, each in values.items() if type(each) is bytearray}
             self.table.change(drafts)
             kept |= drafts
         size_bytes = sum(map(len, filter(None, kept.values())))

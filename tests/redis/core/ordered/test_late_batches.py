@@ -9,7 +9,7 @@ from cluster.core.reserved_keys import DATABASES
 from cluster.redis.core.ordered import transactions
 from cluster.redis.core.ordered.chunking import parts_of
 from cluster.redis.core.ordered.leading.leader import DatabaseLeader
-from cluster.redis.core.ordered.log.replication import Replication
+from cluster.redis.core.ordered.replicating.replication import Replication
 from cluster.redis.core.ordered.runtime import scheduler
 from cluster.redis.core.ordered.sending import route
 from cluster.redis.core.ordered.sending.pending import PendingTransaction

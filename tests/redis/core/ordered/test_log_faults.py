@@ -6,10 +6,10 @@ import pytest
 from cluster.core.messages.operations import FailureCode, Refused
 from cluster.redis.core.ordered.chunking import parts_of
 from cluster.redis.core.ordered.log.entries import START
-from cluster.redis.core.ordered.log.follower import HEARTBEAT_S
 from cluster.redis.core.ordered.log.messages import LogAppend, LogCopy, LogStatus
-from cluster.redis.core.ordered.log.replica import RETRY_S
 from cluster.redis.core.ordered.log.stored import StoredLog
+from cluster.redis.core.ordered.replicating.follower import HEARTBEAT_S
+from cluster.redis.core.ordered.replicating.replica import RETRY_S
 from cluster.redis.core.ordered.rows import Rows
 from cluster.redis.core.ordered.runtime.memory import RowMemory
 from tests.redis.core.ordered import test_hostile_store as hostile

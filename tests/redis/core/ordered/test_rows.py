@@ -4,10 +4,9 @@ import random
 
 import pytest
 
+from cluster.redis.core.ordered import changes
 from cluster.redis.core.ordered import rows as rows_module
-from cluster.redis.core.ordered.log import changes
-from cluster.redis.core.ordered.log.changes import UncommittedChanges
-from cluster.redis.core.ordered.log.entries import apply_chunk
+from cluster.redis.core.ordered.changes import UncommittedChanges, apply_chunk
 from cluster.redis.core.ordered.packing import UnpackError, packed, unpacked
 from cluster.redis.core.ordered.rows import Rows, TooManyRowsError
 from cluster.redis.core.ordered.table import RowTable

@@ -12,7 +12,8 @@ import trio
 from cluster.core.journal.startup_state import FoundJournal
 from cluster.core.journal.upkeep import Upkeep
 from cluster.core.telemetry.metrics import Registry
-from cluster.redis.core.ordered.log.entries import CLEAR, START, Entry, Image, Position, apply_chunk
+from cluster.redis.core.ordered.changes import CLEAR, apply_chunk
+from cluster.redis.core.ordered.log.entries import START, Entry, Image, Position
 from cluster.redis.core.ordered.table import RowTable
 from cluster.redis.ordered.files.series import load_logs, series_name
 from cluster.redis.ordered.files.writer import SMALL_LIMITS, LogWriter

@@ -7,7 +7,7 @@ from actors.testing import virtual
 from cluster.core.messages.operations import AtomicKind, FailureCode
 from cluster.redis.core.ordered.leading.execution import Executor
 from cluster.redis.core.ordered.leading.term import Term
-from cluster.redis.core.ordered.log.replication import Replication
+from cluster.redis.core.ordered.replicating.replication import Replication
 from cluster.redis.core.ordered.runtime.limits import OrderedLimits
 from cluster.redis.core.ordered.storing import (
     DatabaseStore,

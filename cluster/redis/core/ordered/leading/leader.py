@@ -19,11 +19,11 @@ from cluster.redis.core.ordered.leading.queues import DatabaseQueues
 from cluster.redis.core.ordered.leading.shared import SharedLeaderState
 from cluster.redis.core.ordered.leading.term import Term, is_large
 from cluster.redis.core.ordered.leading.waiters import STREAM
-from cluster.redis.core.ordered.log.replication import Replication
 from cluster.redis.core.ordered.log.reports import LogEvent
-from cluster.redis.core.ordered.log.takeover import Candidate, take_over
 from cluster.redis.core.ordered.migration.conversion import Conversion
 from cluster.redis.core.ordered.migration.page_store import PageStore
+from cluster.redis.core.ordered.replicating.replication import Replication
+from cluster.redis.core.ordered.replicating.takeover import Candidate, take_over
 from cluster.redis.core.ordered.runtime.flows import Flow
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler

@@ -8,8 +8,8 @@ from typing import Final
 from cluster.redis.core.ordered.budget import LeaderBudget
 from cluster.redis.core.ordered.inspecting import Inspections
 from cluster.redis.core.ordered.leading.reserve import WorkerReserve
-from cluster.redis.core.ordered.log.replica import Replica
 from cluster.redis.core.ordered.log.stored import StoredLog
+from cluster.redis.core.ordered.replicating.replica import Replica
 from cluster.redis.core.ordered.runtime.flows import Flow
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import NodeScheduler

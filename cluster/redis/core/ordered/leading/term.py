@@ -38,9 +38,9 @@ from cluster.redis.core.ordered.leading.execution import (
 from cluster.redis.core.ordered.leading.queues import QueueWatch
 from cluster.redis.core.ordered.leading.shared import SharedLeaderState
 from cluster.redis.core.ordered.leading.slices import in_slices
-from cluster.redis.core.ordered.log.replica import Replica
-from cluster.redis.core.ordered.log.replication import Replication
-from cluster.redis.core.ordered.log.takeover import DAMAGE_ROW
+from cluster.redis.core.ordered.replicating.replica import Replica
+from cluster.redis.core.ordered.replicating.replication import Replication
+from cluster.redis.core.ordered.replicating.takeover import DAMAGE_ROW
 from cluster.redis.core.ordered.runtime.flows import Flow
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler

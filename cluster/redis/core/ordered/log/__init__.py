@@ -1,1 +1,1 @@
-"""The replicated log of an ordered database. `replication` describes the protocol."""
+"""The log of an ordered database: its entries, messages and register. See `replicating`."""

@@ -1,17 +1,11 @@
-"""The entries of a log. Their chunks are stored data, so every later release must read them."""
+"""The entries of a log."""
 
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 import attrs
-import msgpack
 
 from cluster.redis.core.ordered.table import RowTable
-
-CLEAR: Final = msgpack.packb(None)
-"""The chunk that deletes all rows. Any other is a msgpack map of new values; nil deletes a row."""
-NO_CHANGE: Final = msgpack.packb({})
-"""The chunk of an entry without changes."""
 
 
 class Position(NamedTuple):
@@ -62,11 +56,3 @@ class Image:
     position: Position
     table: RowTable
     entries: Sequence[Entry] = ()
-
-
-def apply_chunk(table: RowTable, chunk: bytes) -> int:
-    """Apply a chunk of an entry; returns the number of its rows."""
-    if chunk == CLEAR:
-        table.become(RowTable())
-        return 1
-    return len(table.change(msgpack.unpackb(chunk)))

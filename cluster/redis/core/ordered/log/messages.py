@@ -9,7 +9,8 @@ import attrs
 import msgpack
 
 from cluster.core.types import NodeId, hash_of
-from cluster.redis.core.ordered.log.entries import CLEAR, START, Entry, Position
+from cluster.redis.core.ordered.changes import CLEAR
+from cluster.redis.core.ordered.log.entries import START, Entry, Position
 
 MARK: Final = b"\xff"
 """Precedes the array. No other message about ordered databases begins with it."""

@@ -11,8 +11,8 @@ from typing import Final
 
 import msgpack
 
-from cluster.redis.core.ordered.log.changes import UncommittedChanges
-from cluster.redis.core.ordered.log.entries import CLEAR, START, Entry, Image, Position
+from cluster.redis.core.ordered.changes import CLEAR, UncommittedChanges
+from cluster.redis.core.ordered.log.entries import START, Entry, Image, Position
 from cluster.redis.core.ordered.rows import Rows
 from cluster.redis.core.ordered.table import RowTable
 

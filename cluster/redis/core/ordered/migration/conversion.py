@@ -6,8 +6,8 @@ them before that, so after a crash at any step the next leader simply starts aga
 1. An owner writes its id into the head, which keeps its old format. That stops any old leader.
 2. It reads the pages. If one is lost or the rows do not fit, it refuses commands and tries again
    later. Release 0.10.0 can still take the database back.
-3. It takes over (`log.takeover`), provided that the register has not changed since step 1. From
-   now on, release 0.10.0 refuses the database.
+3. It takes over (`replicating.takeover`), provided that the register has not changed since step 1.
+   From now on, release 0.10.0 refuses the database.
 4. Its first commit copies the rows to a majority of the owners, and names these in the register.
 5. It removes the pages (`page_store`), and then clears `Registration.old_head`.
 """
@@ -20,11 +20,11 @@ import attrs
 from cluster.core.types import CoreError, NodeId, hash_of
 from cluster.redis.core.ordered.head import HEAD_ROW
 from cluster.redis.core.ordered.log.entries import START, Image
-from cluster.redis.core.ordered.log.replica import Replica
-from cluster.redis.core.ordered.log.takeover import DAMAGE_ROW, Candidate
 from cluster.redis.core.ordered.migration.old_pages import OldRowReader, PageId, old_head_of
 from cluster.redis.core.ordered.migration.page_store import PageStore
 from cluster.redis.core.ordered.packing import UnpackError
+from cluster.redis.core.ordered.replicating.replica import Replica
+from cluster.redis.core.ordered.replicating.takeover import DAMAGE_ROW, Candidate
 from cluster.redis.core.ordered.runtime.flows import Flow
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler

@@ -13,8 +13,8 @@ data, since only the true leader can commit.
 | `LEADING` | the own leader ends, and a rival has announced itself | `FOLLOWING` |
 | `LEADING` | the own leader ends otherwise | `SEARCHING` |
 
-Only the best candidate (`log.takeover`) begins to lead. Any other node asks that one to, and goes
-on searching.
+Only the best candidate (`replicating.takeover`) begins to lead. Any other node asks that one to,
+and goes on searching.
 """
 
 import enum
@@ -29,8 +29,8 @@ from cluster.redis.core.ordered.leading.leader import DatabaseLeader
 from cluster.redis.core.ordered.leading.shared import SharedLeaderState
 from cluster.redis.core.ordered.log.messages import AskToLead
 from cluster.redis.core.ordered.log.register import Registration
-from cluster.redis.core.ordered.log.takeover import Candidate, CandidateSearch
 from cluster.redis.core.ordered.migration.old_leaders import OldLeaders
+from cluster.redis.core.ordered.replicating.takeover import Candidate, CandidateSearch
 from cluster.redis.core.ordered.runtime.flows import Flow
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
@@ -204,9 +204,11 @@ class LeaderRoute:
         candidate = yield from self.search.choose(
             stamp, registration, self._avoided, is_asked=is_asked or self._is_successor
         )
-        if self.target is None and candidate.node == self._host.node:
+        if self.state is not RouteState.SEARCHING:
+            return
+        if candidate.node == self._host.node:
             self._take_over(candidate)
-        elif self.target is None:
+        else:
             self.obstacle = f"{candidate.node} has not taken over"
             self._host.outbox.send(candidate.node, self._database, AskToLead(registration.term))
             yield from self._scheduler.wait_for(

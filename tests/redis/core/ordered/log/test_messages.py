@@ -9,8 +9,9 @@ import pytest
 
 from cluster.core.messages.ordered import OrderedPart
 from cluster.core.types import hash_of
+from cluster.redis.core.ordered.changes import CLEAR
 from cluster.redis.core.ordered.chunking import PartJoiner, parts_of
-from cluster.redis.core.ordered.log.entries import CLEAR, Entry, Position
+from cluster.redis.core.ordered.log.entries import Entry, Position
 from cluster.redis.core.ordered.log.messages import MARK, EntryJoiner, LogMessage, pieces_of
 from cluster.redis.core.ordered.packing import UnpackError
 from tests.redis.core.ordered.test_late_batches import INCR, CalmWorld, answers_to

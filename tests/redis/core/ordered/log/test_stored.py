@@ -5,8 +5,9 @@ import random
 import msgpack
 import pytest
 
+from cluster.redis.core.ordered.changes import CLEAR
 from cluster.redis.core.ordered.log import stored
-from cluster.redis.core.ordered.log.entries import CLEAR, START, Entry, Image, Position
+from cluster.redis.core.ordered.log.entries import START, Entry, Image, Position
 from cluster.redis.core.ordered.log.stored import ENTRY_MEMORY_BYTES, StoredLog
 from cluster.redis.core.ordered.table import RowTable
 from tests.redis.core.ordered.test_table import SEEDS, check_table, random_changes, with_changes

@@ -31,15 +31,8 @@ from typing import Final
 import attrs
 
 from cluster.core.types import NodeId, Stamp
-from cluster.redis.core.ordered.log.entries import NO_CHANGE, Entry, Position
-from cluster.redis.core.ordered.log.follower import (
-    DELAY_MAX_S,
-    HEARTBEAT_S,
-    LAG_S,
-    PROBE_MAX_S,
-    Follower,
-    OutgoingCopy,
-)
+from cluster.redis.core.ordered.changes import NO_CHANGE
+from cluster.redis.core.ordered.log.entries import Entry, Position
 from cluster.redis.core.ordered.log.messages import (
     EntryPiece,
     LogAppend,
@@ -49,8 +42,16 @@ from cluster.redis.core.ordered.log.messages import (
 )
 from cluster.redis.core.ordered.log.owners import has_majority, majority_among
 from cluster.redis.core.ordered.log.register import Registration
-from cluster.redis.core.ordered.log.replica import Replica
 from cluster.redis.core.ordered.log.reports import LogEvent, OwnerLag
+from cluster.redis.core.ordered.replicating.follower import (
+    DELAY_MAX_S,
+    HEARTBEAT_S,
+    LAG_S,
+    PROBE_MAX_S,
+    Follower,
+    OutgoingCopy,
+)
+from cluster.redis.core.ordered.replicating.replica import Replica
 from cluster.redis.core.ordered.runtime.flows import Flow
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
@@ -116,7 +117,8 @@ class Replication:
         self._large_bytes = 0
         """The size of the last entry that needed several messages."""
         self._wakes_at = inf
-        self._flows: Final = [self._timers.start(self._keep_times())]
+        self._flows: Final = {host.node: self._timers.start(self._keep_times())}
+        """That one, and for each other owner the last flow that made its image."""
         self.traced: Sequence[int] = ()
         """The batches that the present commit answers."""
         replica.on_change = self._on_own_change
@@ -125,7 +127,7 @@ class Replication:
     def end(self) -> None:
         """Stop sending."""
         self._replica.on_change = lambda: None
-        for flow in self._flows:
+        for flow in self._flows.values():
             self._timers.cancel(flow)
 
     @property
@@ -481,13 +483,14 @@ class Replication:
     def _send_copy(self, follower: Follower, status: LogStatus) -> bool:
         """Send the next part of a copy, or the last one again. False: an image is made first."""
         copy = follower.copy
-        part = copy and copy.part
+        part = copy.part if copy else None
         has_arrived = part is None or status.copied == (part.first, part.at + 1)
         is_dropped = part and (part.life != status.life or (part.at and not status.copied[0]))
         if copy is None or is_dropped or (part and has_arrived and part.is_last):
             follower.copy, follower.is_imaging, follower.due_at = None, True, inf
-            self._flows[1:] = [each for each in self._flows[1:] if each.gi_frame]
-            self._flows.append(self._timers.start(self._make_copy(follower)))
+            if earlier := self._flows.get(follower.node):  # from before a ring change
+                self._timers.cancel(earlier)
+            self._flows[follower.node] = self._timers.start(self._make_copy(follower))
             return False
         follower.number = self._number = self._number + 1
         if part is None or has_arrived:

@@ -1,20 +1,31 @@
-"""The changes that a leader has made to its rows since the last commit, and how to undo them."""
+"""Changes to rows, in **chunks**. These are stored data, so every later release must read them."""
 
 from collections.abc import Iterator
 from typing import Final
 
 import msgpack
 
-from cluster.redis.core.ordered.log.entries import CLEAR
 from cluster.redis.core.ordered.table import Changes, RowTable
 
+CLEAR: Final = msgpack.packb(None)
+"""The chunk that deletes all rows. Any other is a msgpack map of new values; nil deletes a row."""
+NO_CHANGE: Final = msgpack.packb({})
+"""The chunk of an entry without changes."""
 CHUNK_ROWS: Final = 500
 CHUNK_BYTES: Final = 128 * 1024
 """A chunk ends once it has so many rows or bytes."""
 
 
+def apply_chunk(table: RowTable, chunk: bytes) -> int:
+    """Apply a chunk of an entry; returns the number of its rows."""
+    if chunk == CLEAR:
+        table.become(RowTable())
+        return 1
+    return len(table.change(msgpack.unpackb(chunk)))
+
+
 class UncommittedChanges:
-    """See the module."""
+    """The changes that a leader has made since its last commit, and how to undo them."""
 
     def __init__(self) -> None:
         self._chunks: list[bytes] = []

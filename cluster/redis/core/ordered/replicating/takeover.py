@@ -19,9 +19,9 @@ from cluster.redis.core.ordered.log.entries import Image, Position
 from cluster.redis.core.ordered.log.messages import LogSurvey, LogSurveyed
 from cluster.redis.core.ordered.log.owners import has_majority
 from cluster.redis.core.ordered.log.register import HAS_PAGES, Registration
-from cluster.redis.core.ordered.log.replica import Replica
-from cluster.redis.core.ordered.log.replication import Replication
 from cluster.redis.core.ordered.log.reports import LogEvent
+from cluster.redis.core.ordered.replicating.replica import Replica
+from cluster.redis.core.ordered.replicating.replication import Replication
 from cluster.redis.core.ordered.runtime.flows import Flow
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler

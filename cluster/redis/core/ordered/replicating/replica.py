@@ -312,10 +312,14 @@ class Replica:
         """Apply large entries in steps, and give the disk an image when it asks for one."""
         yield from self.take_back()  # the actor may have crashed while it led
         log, disk = self.log, self._disk
+
+        def wants_image() -> bool:
+            return bool(disk and disk.wants_image and log.origin)
+
         while True:
-            if disk and disk.wants_image and log.origin:
+            if disk and wants_image():
                 image = yield from self.imaging()
-                if disk.wants_image and image.origin:
+                if wants_image():
                     disk.begin(image, continues=True)
             elif log.apply_some():
                 yield from self.scheduler.pause()

@@ -1,0 +1,1 @@
+"""Replicates the log of an ordered database. `replication` describes the protocol."""
