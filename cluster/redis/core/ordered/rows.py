@@ -132,9 +132,9 @@ class Rows:
 
     def get(self, key: bytes) -> bytes | None:
         """The value of a key; None if it is absent."""
-        value = self.table.get(key)
+        value: bytes | bytearray | None = self.table.get(key)
         self.spend(1, len(key) + len(value or b""))
-        return bytes(value) if type(value) is bytearray else value
+        return bytes(value) if isinstance(value, bytearray) else value
 
     def peek(self, key: bytes) -> bytes | bytearray:
         """The value of a key or its draft, for reading a part of it; empty if it is absent.
@@ -151,9 +151,9 @@ class Rows:
 
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
         """The values of up to `BATCH_ROWS` keys."""
-        values = [*map(self.table.get, keys)]
+        values: list[bytes | bytearray | None] = [*map(self.table.get, keys)]
         self.spend(len(keys), sum(map(len, keys)) + sum(map(len, filter(None, values))))
-        return [bytes(value) if type(value) is bytearray else value for value in values]
+        return [bytes(value) if isinstance(value, bytearray) else value for value in values]
 
     def scan(
         self, start: bytes, stop: bytes, *, reverse: bool = False, skip: int = 0

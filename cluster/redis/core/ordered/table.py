@@ -7,6 +7,7 @@ shares them, and they are sent and saved as they are.
 """
 
 from bisect import bisect_left, bisect_right
+from collections import OrderedDict
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import accumulate
 from typing import Final, Self, TypeAlias
@@ -24,12 +25,13 @@ Changes: TypeAlias = Mapping[bytes, bytes | None]
 LEAF_ROWS: Final = 48
 LEAF_BYTES: Final = 6 * 1024
 """A larger leaf is split. A single larger row stays a dict, so reading it makes no copy."""
-OPEN_MAX: Final = 1024
-"""Most open leaves. They take up to 8 MB more than `memory_bytes` counts."""
+OPEN_MAX: Final = 2048
+"""Most open leaves. They take up to 12 MB more than `memory_bytes` counts."""
 ROW_MEMORY_BYTES: Final = 5
 LEAF_MEMORY_BYTES: Final = 250
 
 _pack: Final = msgpack.Packer().pack
+_MAP_HEADERS: Final = [*map(msgpack.Packer().pack_map_header, range(LEAF_ROWS + 1))]
 
 
 class RowTable:
@@ -46,7 +48,7 @@ class RowTable:
         self._leaves: list[bytes | dict[bytes, bytes]] = [{}]
         self._counts = [0]
         self._sizes = [0]
-        self._open: dict[bytes, dict[bytes, bytes]] = {}
+        self._open: Final = OrderedDict[bytes, dict[bytes, bytes]]()
         """The open leaves by their bounds, oldest first."""
         self.size_bytes = self.row_count = 0
 
@@ -108,7 +110,11 @@ class RowTable:
         bounds, counts, sizes, replaced = self._bounds, self._counts, self._sizes, []
         for key, value in changes.items():
             at = bisect_right(bounds, key) - 1
-            rows = self._open.get(bounds[at]) or self._opened(at)
+            if (rows := self._open.get(bounds[at])) is None:
+                if value is not None and self._append(at, key, value):
+                    replaced.append((key, None))
+                    continue
+                rows = self._opened(at)
             old = rows.get(key)
             replaced.append((key, old))
             if value is not None:
@@ -132,6 +138,20 @@ class RowTable:
                 self._split(at)
                 self._close_oldest()
         return replaced
+
+    def _append(self, at: int, key: bytes, value: bytes) -> bool:
+        """Add a new row to a packed leaf without unpacking it, if it certainly fits and is new."""
+        leaf, count, growth = self._leaves[at], self._counts[at], len(key) + len(value)
+        is_full = count >= LEAF_ROWS or self._sizes[at] + growth > LEAF_BYTES
+        if is_full or not isinstance(leaf, bytes) or key in leaf:
+            return False
+        rows = leaf[len(_MAP_HEADERS[count]) :]
+        self._leaves[at] = b"".join((_MAP_HEADERS[count + 1], rows, _pack(key), _pack(value)))
+        self._counts[at] += 1
+        self._sizes[at] += growth
+        self.row_count += 1
+        self.size_bytes += growth
+        return True
 
     def _opened(self, at: int) -> dict[bytes, bytes]:
         leaf = self._leaves[at]
@@ -187,7 +207,8 @@ class RowTable:
         for bound in [*other._open]:
             other._close(bound)
         self._bounds, self._leaves = other._bounds.copy(), other._leaves.copy()
-        self._counts, self._sizes, self._open = other._counts.copy(), other._sizes.copy(), {}
+        self._counts, self._sizes = other._counts.copy(), other._sizes.copy()
+        self._open.clear()
         self.size_bytes, self.row_count = other.size_bytes, other.row_count
         return self
 

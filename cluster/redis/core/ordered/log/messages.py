@@ -1,7 +1,8 @@
 """The messages between the owners of a database. Each is a msgpack array: a tag and its fields."""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import islice
+from functools import partial
+from itertools import compress, islice, repeat
 from operator import attrgetter, call
 from typing import Any, Final, NamedTuple, TypeAlias, get_args, get_origin, get_type_hints
 
@@ -17,8 +18,8 @@ MARK: Final = b"\xff"
 _NUMBERED_BYTES: Final = 40
 
 
-def _position(pair: Sequence[int]) -> Position:
-    return pair if type(pair) is Position else Position(*pair)
+_position: Final[Callable[[Sequence[int]], Position]] = partial(tuple.__new__, Position)
+"""Converts an array whose type was checked, faster than `Position._make`."""
 
 
 class EntryPiece(NamedTuple):
@@ -152,23 +153,29 @@ _CLASSES: Final = get_args(LogMessage)
 _WRITERS: Final = {
     each: (tag, attrgetter(*attrs.fields_dict(each))) for tag, each in enumerate(_CLASSES)
 }
+_SCALARS: Final = int, bool, str, bytes
 _FIELD_COUNTS: Final = [len(attrs.fields(each)) for each in _CLASSES]
 
 
 def _type_check(kind: Any) -> Callable[[Any], bool]:
-    """Return a function that tests whether an unpacked value has the type of a field."""
+    """Return a function that tests whether an unpacked array has the type of a tuple or message."""
     items = get_args(kind) or tuple(get_type_hints(kind).values())
-    if not items:
-        return lambda value: isinstance(value, kind)
-    checks = [_type_check(each) for each in items if each is not ...]
     if get_origin(kind) is Sequence or ... in items:
-        return lambda value: type(value) is tuple and all(map(checks[0], value))
-    return lambda value: (
-        type(value) is tuple and len(value) == len(checks) and all(map(call, checks, value))
+        if items[0] in _SCALARS:
+            return lambda array: all(map(isinstance, array, repeat(items[0])))
+        check = _type_check(items[0])
+        return lambda array: all(map(isinstance, array, repeat(tuple))) and all(map(check, array))
+    types = [each if each in _SCALARS else tuple for each in items]
+    is_nested = [each is tuple for each in types]
+    checks = [*map(_type_check, compress(items, is_nested))]
+    return lambda array: (
+        len(array) == len(types)
+        and all(map(isinstance, array, types))
+        and all(map(call, checks, compress(array, is_nested)))
     )
 
 
-_FIELD_CHECKS: Final = [[*map(_type_check, get_type_hints(each).values())] for each in _CLASSES]
+_CHECKS: Final = [*map(_type_check, _CLASSES)]
 
 
 def written(message: LogMessage) -> bytes:
@@ -184,9 +191,10 @@ def message_in(data: bytes) -> LogMessage:
     Raises `ValueError`, `TypeError` or `IndexError` if it is invalid.
     """
     tag, *fields = msgpack.unpackb(memoryview(data)[len(MARK) :], use_list=False)
-    if not all(map(call, _FIELD_CHECKS[tag], fields)):
+    del fields[_FIELD_COUNTS[tag] :]
+    if not _CHECKS[tag](fields):
         raise TypeError(f"a field of {_CLASSES[tag].__name__} has the wrong type")
-    message: LogMessage = _CLASSES[tag](*fields[: _FIELD_COUNTS[tag]])
+    message: LogMessage = _CLASSES[tag](*fields)
     for previous, position, committed, _, _, chunk in getattr(message, "pieces", ()):
         # Such an entry would be saved, and would then fail at every attempt to apply it.
         if not (committed <= previous[1] == position[1] - 1 and _is_chunk(chunk)):
