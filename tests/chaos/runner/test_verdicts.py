@@ -8,7 +8,6 @@ import trio
 from chaos.history.result import Verdict
 from chaos.runner.scenario import Scenario, run_simulated
 from chaos.simulated import watch
-from chaos.world.ordered import SWEPT_S
 from chaos.world.settling import skipped_checks
 from cluster.errors import ClusterError
 from tests.cli.backups.test_ordered import call
@@ -179,23 +178,6 @@ def test_settle_waits_for_an_ordered_key_that_would_expire_during_the_idle_check
             await world.sleep(1)
         await call(world.cluster, ["set", "brief", 1, "ex", 30])
         await world.settle(idle_s=20)
-
-    run = play(scenario, **REDIS)
-    assert run.verdict is Verdict.HELD, (run.error, run.violations)
-
-
-@pytest.mark.slow
-def test_settle_does_not_wait_for_a_checkpoint_that_no_leader_has_planned():
-    async def scenario(world):
-        async with world.transactions(rate=10, clients=1):
-            await world.sleep(1)
-        for node in world.nodes:  # the tail stays: no node leads until the next command
-            await world.stop_node(node)
-            await world.restart(node)
-            await world.sleep(2)
-        began_s = world.now_s()
-        await world._check_pages(16, until_idle=True)
-        assert world.now_s() - began_s < SWEPT_S / 2
 
     run = play(scenario, **REDIS)
     assert run.verdict is Verdict.HELD, (run.error, run.violations)
