@@ -4,7 +4,7 @@ A message is a packed list whose first item is numbers: its tag, and then its ow
 with three lists of tickets. All other items are transactions or outcomes, each a packed list that
 begins with numbers, too. Messages with tags from `_RELAYED` on follow an empty `WakePops`, and
 those from `_EVENTS` on follow two. These prefixes are reserved, and carry no information.
-The messages of the log have their own encoding, and are never relayed.
+The messages of the log have their own encoding, which is the only item if they are relayed.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -118,6 +118,8 @@ def _cut(pieces: Sequence[bytes]) -> Iterator[bytes]:
 
 def _items_of(message: OrderedMessage) -> list[list[bytes]]:
     """The items that encode a message, each in pieces; `_message_in` reads them."""
+    if isinstance(message, _LOG_MESSAGES):
+        return [[log_messages.written(message)]]
     if isinstance(message, TransactionBatch):
         first = packed_numbers((_BATCH, message.number)) + b"".join(message.traces)
         assert message.is_alone or not message.term, "a bound batch follows an answered one"
@@ -168,7 +170,12 @@ def _message_in(items: list[memoryview], *, is_relayed: bool = False) -> Ordered
         outcomes = [*map(outcome_in, items)]
         return BatchCommitted(number, outcomes, last, term, bool(is_unsaved), bool(keeps_scripts))
     if tag == _RELAYED and not is_relayed:
-        inner = _message_in(items[2:], is_relayed=True)
+        is_of_log = items[2][:1] == log_messages.MARK
+        inner = (
+            log_messages.message_in(bytes(items[2]))
+            if is_of_log
+            else _message_in(items[2:], is_relayed=True)
+        )
         return Relayed(str(items[0], "utf-8"), str(items[1], "utf-8"), inner)
     if tag == _EVENTS:
         previous, mark = numbers[:2]

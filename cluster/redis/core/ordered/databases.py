@@ -21,11 +21,13 @@ from cluster.redis.core.ordered.log.messages import (
     LogMessage,
     LogStatus,
     LogSurvey,
+    LogSurveyed,
 )
 from cluster.redis.core.ordered.log.register import Registration
 from cluster.redis.core.ordered.log.reports import ReplicaState
 from cluster.redis.core.ordered.migration.old_pages import old_head_of
 from cluster.redis.core.ordered.replicating.replication import Replication
+from cluster.redis.core.ordered.replicating.ways import send_by
 from cluster.redis.core.ordered.rows import Rows
 from cluster.redis.core.ordered.runtime.flows import Flow, answer_in
 from cluster.redis.core.ordered.runtime.host import OrderedHost
@@ -33,7 +35,6 @@ from cluster.redis.core.ordered.runtime.scheduler import NodeScheduler
 from cluster.redis.core.ordered.runtime.tracing import CommitTracer
 from cluster.redis.core.ordered.sending.checks import CHECK_S
 from cluster.redis.core.ordered.sending.pending import PendingTransaction
-from cluster.redis.core.ordered.sending.relays import DIRECT
 from cluster.redis.core.ordered.sending.sender import DatabaseSender
 from cluster.redis.core.ordered.storing import (
     DatabaseStore,
@@ -42,6 +43,7 @@ from cluster.redis.core.ordered.storing import (
     recent_registrations,
 )
 from cluster.redis.core.ordered.transactions import (
+    DIRECT,
     CheckRecords,
     Ending,
     EventsCommitted,
@@ -62,7 +64,7 @@ CAUGHT_UP_S: Final = 0.05
 LOOKS: Final = 20
 """How often `wait_until_caught_up` looks. After so many looks, it checks the leaders again."""
 
-_NEVER_RELAYED: Final = LogMessage | Relayed
+_WITH_OWN_WAY: Final = LogMessage | Relayed
 
 
 class OrderedDatabases:
@@ -241,27 +243,41 @@ class OrderedDatabases:
 
     def _route(self, node: NodeId, database: int, message: OrderedMessage) -> None:
         """Handle a message for this node, or relay it. A probe that cannot be relayed fails."""
-        if isinstance(message, LogAppend):
-            self._shared.replica(database).on_append(node, message)
-        elif isinstance(message, LogStatus):
-            if replication := self._replication(database):
-                replication.on_status(node, message)
-        elif isinstance(message, LogCopy):
-            self._shared.replica(database).on_copy(node, message)
-        elif isinstance(message, LogSurvey):
-            answer = self._shared.replica(database).surveyed(message.number)
-            self._host.outbox.send(node, database, answer)
-        elif not isinstance(message, Relayed):
-            self._take(node, database, message, DIRECT)
+        if not isinstance(message, Relayed):
+            take = self._take_of_log if isinstance(message, LogMessage) else self._take
+            take(node, database, message, DIRECT)
         elif message.target == self._host.node:
             relay = DIRECT if node == message.origin else node
-            self._take(message.origin, database, message.message, relay)
+            take = self._take_of_log if isinstance(message.message, LogMessage) else self._take
+            take(message.origin, database, message.message, relay)
         elif message.target in self._host.reachable:
             self._host.counts.relayed += 1
             self._host.outbox.send(message.target, database, message)
         elif isinstance(message.message, LeaderProbe):
             failure = Relayed(message.target, node, LeaderProbed(is_reached=False))
             self._host.outbox.send(node, database, failure)
+
+    def _take_of_log(
+        self, node: NodeId, database: int, message: OrderedMessage, relay: NodeId
+    ) -> None:
+        """Like `_take`, for a `LogMessage`."""
+        match message:
+            case LogAppend():
+                self._shared.replica(database).on_append(node, message, relay)
+            case LogStatus() if replication := self._replication(database):
+                replication.on_status(node, message, relay)
+            case LogCopy():
+                self._shared.replica(database).on_copy(node, message, relay)
+            case LogSurvey():
+                answer = self._shared.replica(database).surveyed(message.number)
+                send_by(self._host, relay, node, database, answer)
+            case LogSurveyed() if database in self.used:
+                self.used[database].route.search.on_surveyed(node, message, relay)
+            case AskToLead():
+                self.sender(database).route.on_asked(message.term)
+                if self._replication(database):  # that node has found no other candidate
+                    self.sender(database).relays.use(node, relay)
+                    self._host.outbox.send(node, database, TookOver())
 
     def _take(self, node: NodeId, database: int, message: OrderedMessage, relay: NodeId) -> None:
         """Handle a message of a node that has come by this relay, or `DIRECT`."""
@@ -288,10 +304,6 @@ class OrderedDatabases:
             runs_scripts_too = self._host.has_lua >= message.has_lua
             if is_willing and has_room and runs_scripts_too and not self._host.is_degraded():
                 self.sender(database).route.lead_instead(node)
-        elif isinstance(message, AskToLead):
-            self.sender(database).route.on_asked(message.term)
-            if leader:  # that node has given this one up, and has found no other candidate
-                self._host.outbox.send(node, database, TookOver())
         elif isinstance(message, EventsCommitted):
             self._host.on_events(database, message)
         elif sender or isinstance(message, CheckRecords):
@@ -342,6 +354,6 @@ class OrderedDatabases:
 
     def _relay_for(self, node: NodeId, database: int, message: OrderedMessage) -> NodeId:
         """Return the relay for a message to a node, or `DIRECT`. No message is relayed twice."""
-        if isinstance(message, _NEVER_RELAYED):
+        if isinstance(message, _WITH_OWN_WAY):
             return DIRECT
         return self.used[database].relays.way_to(node)

@@ -14,6 +14,8 @@ Words: TypeAlias = Sequence[bytes]
 
 _BY_WORD: Final = {each.word: each for each in COMMANDS.values()}
 
+DIRECT: Final = ""
+"""The way to a node without a relay. Any other way is the id of its relay."""
 PLACES_OF_A_LEADER: Final = 1 << 64
 TICKETS_OF_A_CONNECTION: Final = 1 << 24
 """Tickets count up from a random multiple of this, so the leader knows their connection."""

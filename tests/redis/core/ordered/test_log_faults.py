@@ -12,6 +12,7 @@ from cluster.redis.core.ordered.replicating.follower import HEARTBEAT_S
 from cluster.redis.core.ordered.replicating.replica import RETRY_S
 from cluster.redis.core.ordered.rows import Rows
 from cluster.redis.core.ordered.runtime.memory import RowMemory
+from cluster.redis.core.ordered.transactions import Relayed
 from tests.redis.core.ordered import test_hostile_store as hostile
 
 
@@ -281,3 +282,18 @@ def test_a_node_that_is_asked_to_lead_pauses_while_the_register_cannot_be_read()
     world.submit("n1", [b"get", b"a"])
     world.run_for(3)
     assert 0 < len(requests) < 30
+
+
+def test_owners_that_reach_each_other_only_through_another_node_commit_and_take_over():
+    world = World(names=("n1", "n2", "n3", "n4"))
+    world.is_lost = lambda sender, receiver, _: (
+        sender != receiver and "n4" not in (sender, receiver)
+    )
+    assert world.call("n1", b"incr", b"a") == 2
+    world.still_until["n1"] = world.now + 60
+    assert world.call("n4", b"incr", b"a") == 3
+    world.is_lost = lambda *_: False
+    world.run_for(70)
+    world.sent.clear()
+    assert world.call("n4", b"incr", b"a") == 4
+    assert not [each for _, _, each in world.sent if isinstance(each, Relayed)]

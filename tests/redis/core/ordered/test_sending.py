@@ -21,7 +21,7 @@ from cluster.redis.core.ordered.sending.checks import LeaderChecks
 from cluster.redis.core.ordered.sending.deadlines import LONG_MAX_S, RESEND_S, BatchDeadlines
 from cluster.redis.core.ordered.sending.pending import PendingTransaction, TransactionQueue
 from cluster.redis.core.ordered.sending.pops import BlockingPops
-from cluster.redis.core.ordered.sending.relays import DIRECT, Relays
+from cluster.redis.core.ordered.sending.relays import Relays
 from cluster.redis.core.ordered.sending.route import (
     PATIENT_UNANSWERED_MAX,
     UNANSWERED_MAX,
@@ -29,6 +29,7 @@ from cluster.redis.core.ordered.sending.route import (
     RouteState,
 )
 from cluster.redis.core.ordered.transactions import (
+    DIRECT,
     AnswersAhead,
     BatchCommitted,
     Ending,

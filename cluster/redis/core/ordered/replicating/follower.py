@@ -16,11 +16,14 @@ from cluster.redis.core.ordered.log.entries import Image, Position
 from cluster.redis.core.ordered.log.messages import EntryPiece, LogCopy, LogStatus, pieces_of
 from cluster.redis.core.ordered.log.reports import OwnerLag
 from cluster.redis.core.ordered.log.stored import StoredLog
+from cluster.redis.core.ordered.transactions import DIRECT
 
 LAG_S: Final = 0.05
 """How long entries gather for an owner that no commit waits for, and the least wait for answers."""
 PROBE_MAX_S: Final = 0.4
 """The longest pause between two repeats of a request."""
+RELAYS_AFTER_S: Final = 0.15
+"""If an answer is so late, the request is also repeated through other nodes."""
 HEARTBEAT_S: Final = 2.0
 """How often an idle leader asks each owner for its state."""
 DELAY_MAX_S: Final = 0.25
@@ -69,6 +72,8 @@ class Follower:
         delay_s: the last round trip.
         current_at: when it was last known to have all entries.
         copy: the image that it is being sent.
+        way: by which its requests go.
+        direct_at: when the direct way is tried again, if that is another.
         is_imaging: whether an image is being made for it.
         is_transferring: whether the request under way is large.
     """
@@ -84,6 +89,8 @@ class Follower:
     delay_s: float = 0.0
     copy: OutgoingCopy | None = None
     is_imaging: bool = False
+    way: NodeId = DIRECT
+    direct_at: float = -inf
     is_transferring: bool = False
 
     def shared_with(self, log: StoredLog) -> Position | None:

@@ -21,11 +21,13 @@ from cluster.redis.core.ordered.log.messages import (
 )
 from cluster.redis.core.ordered.log.owners import has_majority
 from cluster.redis.core.ordered.log.stored import StoredLog
+from cluster.redis.core.ordered.replicating.ways import send_by
 from cluster.redis.core.ordered.runtime.flows import Flow
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
 from cluster.redis.core.ordered.storing import DatabaseStore, StoreFailedError
 from cluster.redis.core.ordered.table import RowTable
+from cluster.redis.core.ordered.transactions import DIRECT
 
 APPLIED_TOGETHER: Final = 32
 ENTRIES_SHARE: Final = 8
@@ -78,7 +80,7 @@ class Replica:
         """The ring epoch of the leader with which it was last up to date."""
         self.on_change: Callable[[], None] = lambda: None
         self.measured_bytes: dict[bytes, int] = {}
-        self._number = 0
+        self._number, self._way = 0, DIRECT
         """Of that leader's latest request."""
         self._agreed = START
         """The highest position that this log is known to share with that leader's."""
@@ -196,10 +198,10 @@ class Replica:
 
     # ------------------------------------------------------------------ for a remote leader
 
-    def on_append(self, node: NodeId, append: LogAppend) -> None:
-        """Take entries. The answer waits for the disk only if there is a new one."""
+    def on_append(self, node: NodeId, append: LogAppend, way: NodeId) -> None:
+        """Take entries. The answer waits for the disk only if the leader has no more."""
         log, last = self.log, self.log.last
-        if not self._follows(node, append):
+        if not self._follows(node, append, way):
             return
         # Without a record here, traces would blame this node for the time on the network.
         self._host.record("note", "LogAppend", request_id(append.term, append.number), 0, "", 0.0)
@@ -216,7 +218,8 @@ class Replica:
             log.committed = max(log.committed, min(agreed.index, append.committed))
             if agreed.index >= append.committed > 0:
                 self.note_up_to_date(append.members, append.epoch)
-        if log.last == last or not self._disk or self._disk.failure:
+        is_behind = self._agreed.index < append.committed
+        if log.last == last or is_behind or not self._disk or self._disk.failure:
             self._report()
         # Applying several small entries together is cheaper. A heartbeat follows the last one.
         is_due = log.committed >= log.applied.index + APPLIED_TOGETHER or not append.pieces
@@ -225,11 +228,11 @@ class Replica:
                 self.scheduler.nudge()
             self.trim(append.shared)
 
-    def on_copy(self, node: NodeId, part: LogCopy) -> None:
+    def on_copy(self, node: NodeId, part: LogCopy, way: NodeId) -> None:
         """Take a part of an image, and install that once it is complete."""
         # After a later request, the leader may count on entries that this image would replace.
         is_late = part.term == self.promised and part.number <= self._number
-        if is_late or not self._follows(node, part):
+        if is_late or not self._follows(node, part, way):
             return
         if part.life == self.life and not part.at and part.first > self._copied[0]:
             self._copy, self._copied = _IncomingCopy(), (part.first, 0)
@@ -269,20 +272,20 @@ class Replica:
         self.life, self._saved = self._host.rng.getrandbits(_LIFE_BITS), START
         self._copy, self.is_confirmed, self._up_to_date_in = None, False, None
 
-    def _follows(self, node: NodeId, request: LogAppend | LogCopy) -> bool:
+    def _follows(self, node: NodeId, request: LogAppend | LogCopy, way: NodeId) -> bool:
         """Note a leader's request. Returns False, and tells that leader, if it was replaced."""
         if request.term != self.promised:
             # The term of an entry on disk is a promise, too. It outlasts a restart.
             saved_term = self.log.last.term if request.origin == self.log.origin else 0
             if request.term < (term := max(self.promised, saved_term)):
-                self._host.outbox.send(node, self.database, self._status(term))
+                send_by(self._host, way, node, self.database, self._status(term))
                 return False
             self.promise(node, request.term)
-        self._number = max(self._number, request.number)
+        self._number, self._way = max(self._number, request.number), way
         return True
 
     def _report(self) -> None:
-        self._host.outbox.send(self.leader, self.database, self._status(self.promised))
+        send_by(self._host, self._way, self.leader, self.database, self._status(self.promised))
 
     def _status(self, term: int) -> LogStatus:
         log = self.log

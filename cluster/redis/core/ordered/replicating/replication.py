@@ -48,14 +48,17 @@ from cluster.redis.core.ordered.replicating.follower import (
     HEARTBEAT_S,
     LAG_S,
     PROBE_MAX_S,
+    RELAYS_AFTER_S,
     Follower,
     OutgoingCopy,
 )
 from cluster.redis.core.ordered.replicating.replica import Replica
+from cluster.redis.core.ordered.replicating.ways import send_by, ways_to
 from cluster.redis.core.ordered.runtime.flows import Flow
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
 from cluster.redis.core.ordered.storing import REPLACED, DatabaseStore, StoreFailedError
+from cluster.redis.core.ordered.transactions import DIRECT
 
 RACE_EVERY: Final = 100
 """Every so many rounds go to all owners at once, so that a nearer one can become a member."""
@@ -339,6 +342,7 @@ class Replication:
         """Note that an owner has become reachable or unreachable."""
         if follower := self.followers.get(node):
             follower.status = follower.sent_at = follower.copy = None
+            follower.way = DIRECT
             self._ask(follower)
             self._judge_members()
 
@@ -348,7 +352,7 @@ class Replication:
         if follower and follower.is_transferring:
             self._extend(0)
 
-    def on_status(self, node: NodeId, status: LogStatus) -> None:
+    def on_status(self, node: NodeId, status: LogStatus, way: NodeId) -> None:
         """Take an owner's answer, and decide what to send it next."""
         follower, now = self.followers.get(node), self._scheduler.now
         if status.term > self.term:
@@ -357,6 +361,8 @@ class Replication:
         if follower is None or status.term != self.term or status.number < follower.number:
             return
         before, follower.status = follower.status, status
+        if way == DIRECT or follower.sent_at is not None:
+            follower.way = way
         if follower.sent_at is not None:
             follower.delay_s, follower.sent_at = min(now - follower.sent_at, DELAY_MAX_S), None
         is_new = before is None or before.life != status.life
@@ -431,10 +437,17 @@ class Replication:
                 if follower.sent_at is None:
                     self._ask(follower)
                 else:
-                    follower.due_at = now + min(max(LAG_S, now - follower.sent_at), PROBE_MAX_S)
-                    self._send_append(follower, self._log.last, ())
+                    self._repeat(follower, now - follower.sent_at)
             self._wakes_at = min([inf, *(each.due_at for each in self.followers.values())])
             yield self._wakes_at
+
+    def _repeat(self, follower: Follower, late_s: float) -> None:
+        """Ask for the answer to the request under way, if necessary on several ways."""
+        host, node = self._host, follower.node
+        pause_max_s = PROBE_MAX_S if node in host.reachable else HEARTBEAT_S
+        follower.due_at = self._timers.now + min(max(LAG_S, late_s), pause_max_s)
+        ways = ways_to(host, node) if late_s >= RELAYS_AFTER_S + 2 * follower.delay_s else []
+        self._send_append(follower, self._log.last, (), ways)
 
     def _ask(self, follower: Follower) -> None:
         """Send the next request, unless one is under way."""
@@ -442,7 +455,7 @@ class Replication:
             return
         log, now, part_bytes = self._log, self._host.clock(), self._host.limits.part_bytes
         is_replaced = self._replica.promised != self.term  # its successor may have emptied the log
-        if follower.node not in self._host.reachable or follower.is_imaging or is_replaced:
+        if follower.is_imaging or is_replaced:
             follower.due_at = inf
             return
         status = None if follower.status and follower.status.is_overrun else follower.status
@@ -460,14 +473,21 @@ class Replication:
         self._plan(follower, now + LAG_S + 2 * follower.delay_s)
 
     def _send_append(
-        self, follower: Follower, after: Position, pieces: Sequence[EntryPiece]
+        self,
+        follower: Follower,
+        after: Position,
+        pieces: Sequence[EntryPiece],
+        more_ways: Sequence[NodeId] = (),
     ) -> None:
         log, members = self._log, self.registration.members
         append = LogAppend(
             self.term, log.origin, follower.number, after, log.committed, self._shared,
             members if self._lives else (), self._owners.epoch, pieces,
         )  # fmt: skip
-        self._host.outbox.send(follower.node, self._replica.database, append)
+        if follower.way and follower.direct_at <= self._timers.now:
+            follower.direct_at, more_ways = self._timers.now + HEARTBEAT_S, [DIRECT, *more_ways]
+        for way in dict.fromkeys((follower.way, *more_ways)):
+            send_by(self._host, way, follower.node, self._replica.database, append)
         # A further request that polls the owner's disk or continues an entry is not traced.
         begins_entry = pieces and not pieces[0].at
         is_further = not begins_entry and follower.needed <= follower.traced < follower.number
@@ -504,7 +524,7 @@ class Replication:
             self._extend(copy.image.table.size_bytes if is_last else 0)
         copy.part = attrs.evolve(part, number=follower.number)
         follower.is_transferring = True
-        self._host.outbox.send(follower.node, self._replica.database, copy.part)
+        send_by(self._host, follower.way, follower.node, self._replica.database, copy.part)
         return True
 
     def _make_copy(self, follower: Follower) -> Flow[None]:

@@ -16,17 +16,19 @@ import attrs
 
 from cluster.core.types import NodeId, Stamp
 from cluster.redis.core.ordered.log.entries import Image, Position
-from cluster.redis.core.ordered.log.messages import LogSurvey, LogSurveyed
+from cluster.redis.core.ordered.log.messages import AskToLead, LogSurvey, LogSurveyed
 from cluster.redis.core.ordered.log.owners import has_majority
 from cluster.redis.core.ordered.log.register import HAS_PAGES, Registration
 from cluster.redis.core.ordered.log.reports import LogEvent
 from cluster.redis.core.ordered.replicating.replica import Replica
 from cluster.redis.core.ordered.replicating.replication import Replication
+from cluster.redis.core.ordered.replicating.ways import send_by, ways_to
 from cluster.redis.core.ordered.runtime.flows import Flow
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
 from cluster.redis.core.ordered.storing import REPLACED, DatabaseStore, StoreFailedError
 from cluster.redis.core.ordered.table import RowTable
+from cluster.redis.core.ordered.transactions import DIRECT
 
 SURVEY_S: Final = 0.1
 SURVEYS_MAX: Final = 10
@@ -70,12 +72,19 @@ class CandidateSearch:
         self._replica_of: Final = replica_of
         self._number = 0
         self._answers: dict[NodeId, LogSurveyed] = {}
+        self._ways: dict[NodeId, NodeId] = {}
 
-    def on_surveyed(self, node: NodeId, answer: LogSurveyed) -> None:
+    def on_surveyed(self, node: NodeId, answer: LogSurveyed, way: NodeId) -> None:
         """Take an owner's answer."""
         if answer.number == self._number:
             self._answers[node] = answer
+            self._ways.setdefault(node, way)
             self._scheduler.nudge()
+
+    def ask_to_lead(self, candidate: Candidate) -> None:
+        """Ask the chosen node to take over."""
+        request = AskToLead(candidate.registration.term)
+        send_by(self._host, self._ways[candidate.node], candidate.node, self._database, request)
 
     def choose(
         self, stamp: Stamp, registration: Registration, avoided: NodeId | None, *, is_asked: bool
@@ -83,15 +92,16 @@ class CandidateSearch:
         """Survey the owners. This node comes first if it `is_asked`. Raises `StoreFailedError`."""
         host, owners = self._host, self._host.owners(self._database)
         asked = [*dict.fromkeys((*owners.everyone, *registration.members))]
-        self._number, self._answers = host.rng.getrandbits(32), {}
+        self._number, self._answers, self._ways = host.rng.getrandbits(32), {}, {}
         answers = self._answers
 
         def unanswered() -> list[NodeId]:
             return [x for x in asked if x in host.reachable and x not in answers]
 
-        for _ in range(SURVEYS_MAX):
+        for repeats in range(SURVEYS_MAX):
             for node in unanswered():
-                host.outbox.send(node, self._database, LogSurvey(self._number))
+                for way in ways_to(host, node) if repeats else [DIRECT]:
+                    send_by(host, way, node, self._database, LogSurvey(self._number))
             yield from self._scheduler.wait_for(lambda: not unanswered(), SURVEY_S)
             if host.node in asked or self._database in host.logs:
                 answers[host.node] = self._replica_of(self._database).surveyed(self._number)

@@ -10,12 +10,10 @@ from typing import Final
 from cluster.core.types import NodeId
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
-from cluster.redis.core.ordered.transactions import LeaderProbe, Relayed
+from cluster.redis.core.ordered.transactions import DIRECT, LeaderProbe, Relayed
 
 RELAYS_MAX: Final = 3
 """How many new relays one probe tries."""
-DIRECT: Final = ""
-"""The way without a relay. Any other way is the id of its relay."""
 
 
 class Relays:

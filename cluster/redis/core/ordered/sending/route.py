@@ -27,7 +27,6 @@ from cluster.core.backoff import RetryDelays
 from cluster.core.types import NodeId, Stamp
 from cluster.redis.core.ordered.leading.leader import DatabaseLeader
 from cluster.redis.core.ordered.leading.shared import SharedLeaderState
-from cluster.redis.core.ordered.log.messages import AskToLead
 from cluster.redis.core.ordered.log.register import Registration
 from cluster.redis.core.ordered.migration.old_leaders import OldLeaders
 from cluster.redis.core.ordered.replicating.takeover import Candidate, CandidateSearch
@@ -210,7 +209,7 @@ class LeaderRoute:
             self._take_over(candidate)
         else:
             self.obstacle = f"{candidate.node} has not taken over"
-            self._host.outbox.send(candidate.node, self._database, AskToLead(registration.term))
+            self.search.ask_to_lead(candidate)
             yield from self._scheduler.wait_for(
                 lambda: self.target or self._asked_in is not None, ASKED_S
             )

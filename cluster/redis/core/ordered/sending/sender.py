@@ -16,7 +16,6 @@ from cluster.redis.core.ordered.confirmations import PopConfirmations
 from cluster.redis.core.ordered.leading import tasks
 from cluster.redis.core.ordered.leading.leader import DatabaseLeader
 from cluster.redis.core.ordered.leading.shared import SharedLeaderState
-from cluster.redis.core.ordered.log.messages import LogSurveyed
 from cluster.redis.core.ordered.runtime.flows import Flow
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
@@ -177,8 +176,6 @@ class DatabaseSender:
                 self.route.on_not_leading(node)
             case LeaderProbed():
                 self.relays.on_probed(node, relay, is_reached=message.is_reached)
-            case LogSurveyed():
-                self.route.search.on_surveyed(node, message)
             case RecordsFailed() | CheckRecords() | RecordsChecked():
                 self._on_news_of_records(node, message)
 

@@ -1,0 +1,28 @@
+"""Sends the messages of a log through a third node while the direct link does not deliver them.
+
+A **way** is the id of that relay, or `DIRECT`. An answer returns by the way of its request.
+"""
+
+from typing import Final
+
+from cluster.core.types import NodeId
+from cluster.redis.core.ordered.log.messages import LogMessage
+from cluster.redis.core.ordered.runtime.host import OrderedHost
+from cluster.redis.core.ordered.transactions import DIRECT, Relayed
+
+RELAYS_MAX: Final = 3
+"""How many relays are tried at once."""
+
+
+def send_by(
+    host: OrderedHost, way: NodeId, node: NodeId, database: int, message: LogMessage
+) -> None:
+    """Send a message to a node."""
+    host.outbox.send(way or node, database, Relayed(host.node, node, message) if way else message)
+
+
+def ways_to(host: OrderedHost, node: NodeId) -> list[NodeId]:
+    """Return the direct way to a node, and some others to try."""
+    old_peers = host.old_peers()
+    relays = [each for each in host.reachable if each != node and each not in old_peers]
+    return [DIRECT, *host.rng.sample(relays, min(len(relays), RELAYS_MAX))]
