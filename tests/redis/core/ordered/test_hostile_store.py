@@ -434,6 +434,6 @@ PLANTED = {
 @pytest.mark.parametrize("name", PLANTED)
 def test_a_planted_bug_is_found(name):
     module, old, new, find = PLANTED[name]
-    edit = {"file": f"cluster/redis/core/ordered/log/{module}.py", "old": old, "new": new}
+    edit = {"file": f"cluster/redis/core/ordered/replicating/{module}.py", "old": old, "new": new}
     with mutated(name, {name: edit}), pytest.raises(AssertionError):
         find()
