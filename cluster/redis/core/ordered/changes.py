@@ -1,4 +1,8 @@
-"""Changes to rows, in **chunks**. These are stored data, so every later release must read them."""
+"""Changes to rows, in **chunks**. These are stored data, so every later release must read them.
+
+A chunk is a msgpack map of new values, in which nil deletes a row; an array of two keys, which
+deletes the rows from the first up to the second; or `CLEAR`.
+"""
 
 from collections.abc import Iterator
 from typing import Final
@@ -8,7 +12,7 @@ import msgpack
 from cluster.redis.core.ordered.table import Changes, RowTable
 
 CLEAR: Final = msgpack.packb(None)
-"""The chunk that deletes all rows. Any other is a msgpack map of new values; nil deletes a row."""
+"""The chunk that deletes all rows."""
 NO_CHANGE: Final = msgpack.packb({})
 """The chunk of an entry without changes."""
 CHUNK_ROWS: Final = 500
@@ -16,12 +20,19 @@ CHUNK_BYTES: Final = 128 * 1024
 """A chunk ends once it has so many rows or bytes."""
 
 
-def apply_chunk(table: RowTable, chunk: bytes) -> int:
-    """Apply a chunk of an entry; returns the number of its rows."""
-    if chunk == CLEAR:
+def apply_chunk(table: RowTable, chunk: bytes) -> None:
+    """Apply a chunk of an entry."""
+    apply_unpacked(table, msgpack.unpackb(chunk))
+
+
+def apply_unpacked(table: RowTable, chunk: Changes | list[bytes] | None) -> None:
+    """Apply a chunk that was unpacked."""
+    if chunk is None:
         table.become(RowTable())
-        return 1
-    return len(table.change(msgpack.unpackb(chunk)))
+    elif isinstance(chunk, list):
+        table.delete_range(*chunk)
+    else:
+        table.change(chunk)
 
 
 class UncommittedChanges:
@@ -62,6 +73,12 @@ class UncommittedChanges:
         """Note that all rows were deleted."""
         self._undo.append(replaced)
         self._chunks, self._rows, self._size_bytes = [CLEAR], {}, 0
+
+    def note_drop(self, replaced: RowTable, start: bytes, stop: bytes) -> None:
+        """Note that a range of rows was deleted from a table."""
+        self._undo.append(replaced)
+        self._end_chunk()
+        self._chunks.append(msgpack.packb((start, stop)))
 
     def take_chunks(self) -> list[bytes]:
         """Remove and return the changes for the next entry. They can still be undone."""

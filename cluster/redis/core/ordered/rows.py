@@ -34,6 +34,14 @@ class TooManyRowsError(CoreError):
 
 
 @attrs.define
+class _Dropped:
+    """The table before all its rows were deleted, or those between two `bounds`."""
+
+    table: RowTable
+    bounds: tuple[bytes, bytes] | None = None
+
+
+@attrs.define
 class _Patched:
     """What a draft had before `Rows.patch`: its size, and the overwritten parts by offset."""
 
@@ -67,8 +75,8 @@ class Rows:
         self.clears = 0
         self.names: SortedSet | None = None
         self.visits: Final = ConsumerVisits()
-        self._undo: Final = deque[tuple[bytes, bytes | None] | RowTable | _Patched]()
-        """For each change, the key and its earlier value. For `clear`, the earlier rows."""
+        self._undo: Final = deque[tuple[bytes, bytes | None] | _Dropped | _Patched]()
+        """For each change, the key and its earlier value."""
         self._pause: Callable[[], None] | None = None
         self._slice_steps = self._slice_left = inf
         self.allow(inf, inf)
@@ -245,9 +253,14 @@ class Rows:
 
     def clear(self) -> None:
         """Delete all rows."""
-        self._undo.append(self.table.copy())
+        self._undo.append(_Dropped(self.table.copy()))
         self.table.become(RowTable())
         self.names = None
+
+    def drop(self, start: bytes, stop: bytes) -> None:
+        """Delete a large range of garbage without reading it. `on_keep` does not report that."""
+        self._undo.append(_Dropped(self.table.copy(), (start, stop)))
+        self.table.delete_range(start, stop)
 
     def mark(self) -> int:
         """Return a point to which `undo` can go back; 0 is that of the last `keep`."""
@@ -257,7 +270,7 @@ class Rows:
         """Take back all changes since a mark."""
         while len(self._undo) > mark:
             match self._undo.pop():
-                case RowTable() as earlier:
+                case _Dropped(earlier):
                     self.table.become(earlier)
                     self.names = None
                 case _Patched(key, size_bytes, parts):
@@ -275,12 +288,14 @@ class Rows:
             step = undo.popleft()
             if type(step) is tuple:
                 replaced.setdefault(*step)
-            elif type(step) is RowTable:
-                self.clears += 1
-                if self.uncommitted:
-                    self.uncommitted.note_clear(step)
+            elif type(step) is _Dropped:
+                self.clears += step.bounds is None
+                if self.uncommitted and step.bounds:
+                    self.uncommitted.note_drop(step.table, *step.bounds)
+                elif self.uncommitted:
+                    self.uncommitted.note_clear(step.table)
             # The actor may crash in a pause, so each removed step has to be recorded before that.
-            if not undo or len(replaced) == BATCH_ROWS or RowTable in (type(step), type(undo[0])):
+            if not undo or len(replaced) == BATCH_ROWS or _Dropped in (type(step), type(undo[0])):
                 self._keep_rows(replaced)
                 replaced = {}
         return True

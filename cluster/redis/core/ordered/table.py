@@ -139,6 +139,17 @@ class RowTable:
                 self._close_oldest()
         return replaced
 
+    def delete_range(self, start: bytes, stop: bytes) -> None:
+        """Delete the rows from one key up to another. Only the leaves at its ends are unpacked."""
+        inner = slice(bisect_right(self._bounds, start), bisect_right(self._bounds, stop) - 1)
+        for bound in self._open.keys() & self._bounds[inner]:
+            del self._open[bound]
+        self.size_bytes -= sum(self._sizes[inner])
+        self.row_count -= sum(self._counts[inner])
+        del self._bounds[inner], self._leaves[inner], self._counts[inner], self._sizes[inner]
+        while keys := self.block(start, stop, LEAF_ROWS)[0]:
+            self.change(dict.fromkeys(keys))
+
     def _append(self, at: int, key: bytes, value: bytes) -> bool:
         """Add a new row to a packed leaf without unpacking it, if it certainly fits and is new."""
         leaf, count, growth = self._leaves[at], self._counts[at], len(key) + len(value)

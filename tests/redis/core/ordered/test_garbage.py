@@ -28,7 +28,7 @@ def test_upkeep_frees_a_large_list_on_all_owners_in_small_commits(size, monkeypa
     sizes = note_entries(monkeypatch)
     answer(world, "DEL l")
     world.run_for(15)
-    assert max(sizes) < 50_000
+    assert sum(sizes) < 2_000, "whole ranges are dropped"
     assert max(logs[16].table.row_count for logs in world.logs.values()) < 10
 
 

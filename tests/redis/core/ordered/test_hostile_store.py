@@ -414,26 +414,27 @@ def play_some_seeds():
 
 PLANTED = {
     "restored member is intact": (
-        "takeover", "members\n        and each.last", "members or False and each.last",
+        "replicating/takeover", "members\n        and each.last", "members or False and each.last",
         play_some_seeds,
     ),
     "old owner keeps its rows": (
-        "replica", "if self._is_owned() or not", "if True or not", play_some_seeds
+        "replicating/replica", "if self._is_owned() or not", "if True or not", play_some_seeds
     ),
     "image within a transaction": (
-        "replica", "(rows.is_held or rows.mark())", "False", partial(interrupt, World.cut_power, 4)
+        "replicating/replica", "(rows.is_held or rows.mark())", "False",
+        partial(interrupt, World.cut_power, 4),
     ),
     "transaction is not taken back": (
-        "stored", "rows.undo(0)", "pass", partial(interrupt, World.restart, 4)
+        "log/stored", "rows.undo(0)", "pass", partial(interrupt, World.restart, 4)
     ),
 }  # fmt: skip
-"""Bugs beyond the explorer's reach: the module in `log`, the edit, and what must then fail."""
+"""Bugs beyond the explorer's reach: the module, the edit, and what must then fail."""
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", PLANTED)
 def test_a_planted_bug_is_found(name):
     module, old, new, find = PLANTED[name]
-    edit = {"file": f"cluster/redis/core/ordered/replicating/{module}.py", "old": old, "new": new}
+    edit = {"file": f"cluster/redis/core/ordered/{module}.py", "old": old, "new": new}
     with mutated(name, {name: edit}), pytest.raises(AssertionError):
         find()

@@ -6,7 +6,9 @@ import msgpack
 import pytest
 
 from cluster.redis.core.ordered import table as table_module
+from cluster.redis.core.ordered.changes import UncommittedChanges, apply_chunk
 from cluster.redis.core.ordered.packing import UnpackError
+from cluster.redis.core.ordered.rows import Rows
 from cluster.redis.core.ordered.table import LEAF_BYTES, RowTable
 
 SEEDS = 0, 1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 12))
@@ -95,3 +97,31 @@ def test_an_invalid_leaf_is_refused_and_changes_nothing(leaf):
     with pytest.raises(UnpackError):
         table.add_leaf(leaf)
     check_table(table, {b"m": b"1"})
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_a_dropped_range_is_replicated_and_undone(seed):
+    rng = random.Random(seed)
+    rows = {rng.randbytes(2): rng.randbytes(rng.choice([1, 1, 9000])) for _ in range(600)}
+    start, stop = sorted(rng.randbytes(rng.randrange(3)) for _ in range(2))
+    table, other, uncommitted = RowTable(), RowTable(), UncommittedChanges()
+    table.change(rows)
+    other.change(dict(sorted(rows.items())))  # it has other leaves
+    view = Rows(table, uncommitted)
+    view.put(start, b"earlier")
+    view.keep()
+    view.drop(start, stop)
+    view.keep()
+    for chunk in uncommitted.take_chunks():
+        apply_chunk(other, chunk)
+    left = {
+        key: each for key, each in (rows | {start: b"earlier"}).items() if not start <= key < stop
+    }
+    for each in (table, other):
+        assert dict(Rows(each).scan(b"", b"\xff" * 3)) == left
+        assert (each.row_count, each.size_bytes) == (
+            len(left),
+            sum(map(len, [*left, *left.values()])),
+        )
+    [*uncommitted.undoing(table)]
+    assert dict(view.scan(b"", b"\xff" * 3)) == rows

@@ -26,6 +26,9 @@ from cluster.redis.core.ordered.commands.members import RowSortedSet
 
 KEY_ROWS: Final = 3
 """The least rows that are written for a new key that expires."""
+DROPPED_MIN: Final = 1_000
+DROPPED_MAX: Final = 200_000
+"""More garbage than the first is dropped as a range, of up to so many rows in one step."""
 DUE_MAX: Final = 10_000
 """So many expired keys are deleted in the order of their rows, so that neighbours share pages."""
 
@@ -140,8 +143,11 @@ class Database:
             due += sorted(self._keys.due(DUE_MAX))
         self._keys.expire(due[:keys_max])
         for key, _ in list(islice(layout.below(rows, layout.GARBAGE), rows_left)):
-            members = layout.below(rows, layout.MEMBER + key[len(layout.GARBAGE) :])
-            rows_left -= layout.delete_all(rows, islice(members, rows_left))
+            start = layout.MEMBER + key[len(layout.GARBAGE) :]
+            if (count := rows.count(start, layout.after(start))) > DROPPED_MIN:
+                rows.drop(start, rows.table.key_after(start, min(count - 1, DROPPED_MAX)))
+                break
+            rows_left -= layout.delete_all(rows, islice(layout.below(rows, start), rows_left))
             if not rows_left:
                 break
             rows.delete(key)

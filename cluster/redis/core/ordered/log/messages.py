@@ -204,6 +204,8 @@ def message_in(data: bytes) -> LogMessage:
 
 def _is_chunk(chunk: bytes) -> bool:
     rows = {} if chunk == CLEAR else msgpack.unpackb(chunk)
+    if type(rows) is list:
+        return [*map(type, rows)] == [bytes, bytes]
     has_keys = type(rows) is dict and {*map(type, rows)} <= {bytes}
     return has_keys and {*map(type, rows.values())} <= {bytes, type(None)}
 

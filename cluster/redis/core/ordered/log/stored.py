@@ -11,7 +11,7 @@ from typing import Final
 
 import msgpack
 
-from cluster.redis.core.ordered.changes import CLEAR, UncommittedChanges
+from cluster.redis.core.ordered.changes import UncommittedChanges, apply_unpacked
 from cluster.redis.core.ordered.log.entries import START, Entry, Image, Position
 from cluster.redis.core.ordered.rows import Rows
 from cluster.redis.core.ordered.table import RowTable
@@ -94,11 +94,12 @@ class StoredLog:
                 if len(rows) >= APPLIED_ROWS or bytes_left <= 0:
                     self.table.change(rows)
                     return True
-                if chunk == CLEAR:
-                    rows.clear()
-                    self.table.become(RowTable())
+                if type(unpacked := msgpack.unpackb(chunk)) is dict:
+                    rows.update(unpacked)
                 else:
-                    rows.update(msgpack.unpackb(chunk))
+                    self.table.change(rows)
+                    rows.clear()
+                    apply_unpacked(self.table, unpacked)
                 bytes_left -= len(chunk) + ENTRY_MEMORY_BYTES
                 self._chunks_applied += 1
             self.applied, self._chunks_applied = entry.position, 0
