@@ -30,7 +30,7 @@ def waiting_text(nodes: Sequence[NodeId], disks: Sequence[NodeId] = ()) -> str:
 
 def rows_text(nodes: Sequence[NodeId]) -> str:
     """Describe the members that a change waits for because they lack rows."""
-    return f"waits until the ordered databases are copied to {', '.join(nodes)}"
+    return f"waits until the ordered databases of {', '.join(nodes)} have been copied"
 
 
 def stalled_text(stalled_s: float) -> str:

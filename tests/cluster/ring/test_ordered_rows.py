@@ -58,7 +58,7 @@ async def test_a_change_waits_until_the_new_owner_has_the_rows():
             await trio.sleep(5)
             change = (await cluster.ask("n1", "ring"))["change"]
             assert (change["waits_for_rows"], change["waits_for_disks"]) == (["n4"], [])
-            assert "ordered databases are copied to n4" in waiting_line(change)
+            assert "ordered databases of n4 have been copied" in waiting_line(change)
             assert (await cluster.ask("n4", "status"))["ready"], "it owns nothing yet"
         assert await finished(cluster) == ["n1", "n2", "n4"]
         cluster.kill("n3")

@@ -60,20 +60,20 @@ class Nodes(Servers):
         super().__init__(cluster.pids, stack)
         self.cluster = cluster
 
-    async def _metrics(self):
+    async def metrics(self):
         async with connect(*self.cluster.addresses) as cache:
             return {node: await read_metrics(cache, node.id) for node in self.cluster.nodes}
 
     async def addresses(self):
         """Return the ordered ports, the leader's first. A node that is used first will lead."""
-        metrics = await self._metrics()
+        metrics = await self.metrics()
         nodes = sorted(metrics, key=lambda node: -total_of(metrics[node], LED))
         return [node.resp_ordered for node in nodes]
 
     async def counters(self):
         """Return the sums over all nodes. A round between two nodes is a frame and its answer."""
         sums = Counter()
-        for metrics in (await self._metrics()).values():
+        for metrics in (await self.metrics()).values():
             sums["rounds"] += (_to_peers(metrics[FRAMES]) - total_of(metrics, HEARTBEATS)) / 2
             sums["peer_bytes"] += _to_peers(metrics[FRAME_BYTES])
             sums["journal_bytes"] += total_of(metrics, JOURNAL_BYTES)
@@ -82,7 +82,7 @@ class Nodes(Servers):
 
     async def memory_bytes(self):
         """Return the memory of the records at one node, as counted for `--memory-max`."""
-        return max(total_of(metrics, MEMORY_BYTES) for metrics in (await self._metrics()).values())
+        return max(total_of(metrics, MEMORY_BYTES) for metrics in (await self.metrics()).values())
 
 
 def _to_peers(metric):
@@ -115,13 +115,13 @@ class RedisServer(Servers):
 
 
 @asynccontextmanager
-async def open_nodes(source=ROOT, *, has_disks):
+async def open_nodes(source=ROOT, *, has_disks, options=()):
     """Run three nodes from a folder of source."""
     command = (*python_with(source), "-m", "cluster.node")
     async with AsyncExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="hypercache-")))
         disk = ("--data-dir", str(folder / "{node}")) if has_disks else ()
-        launch = launch_cluster(3, options=(*OPTIONS, *disk), command=command)
+        launch = launch_cluster(3, options=(*OPTIONS, *disk, *options), command=command)
         yield Nodes(await stack.enter_async_context(launch), stack)
 
 

@@ -228,6 +228,8 @@ class LogWriter:
 
     async def _check(self) -> None:
         self._is_seal_due = not self._is_sealed
+        if (generation := self._current) and self._is_idle and generation.contents is None:
+            self._compact_if_large(generation)  # a follower applies a delete after saving it
         await self._beside_writes(self._series.check if self._leads_up else None)
 
     async def _beside_writes(self, work: Callable[[], Awaitable[None]] | None) -> None:
@@ -323,7 +325,7 @@ class LogWriter:
         data = b"".join([framed(each, at) for each in contents])
         self._counters.sync_s.observe((yield Append(number, at, data)))
         self._counters.written.value += len(data)
-        series.sizes[number] = size_bytes = at + len(data)
+        series.sizes[number] = at + len(data)
         self._is_sealed = contents[0] is SEAL
         has_news = contents[0][0] == Kind.CHUNK
         if had_image := generation.contents is not None:
@@ -332,11 +334,16 @@ class LogWriter:
             return
         if has_news and self._leads_up:
             self._report(position)
-        size_bytes -= generation.image_entries_bytes
+        if not had_image:
+            self._compact_if_large(generation)
+
+    def _compact_if_large(self, generation: _Generation) -> None:
+        series = self._series
+        size_bytes = series.sizes[series.writing] - generation.image_entries_bytes
         if (
             size_bytes > self._limits.segment_bytes
             and size_bytes > GROWTH * series.log.table.memory_bytes
-            and not (had_image or self._next or self.wants_image)
+            and not (self._next or self.wants_image)
         ):
             self._want_image()
 

@@ -105,3 +105,17 @@ async def test_a_directory_deletes_only_its_history(tmp_path):
     with closing(Directory(str(tmp_path))) as directory:
         await directory.delete_history()
     assert {each.name for each in tmp_path.iterdir()} == kept
+
+
+@virtual()
+async def test_idle_owners_give_back_the_disk_space_of_deleted_rows():
+    async with running() as cluster:
+        for number in range(8):
+            await call(cluster, ["set", f"key{number}", "x" * 800_000])
+        await trio.sleep(5)
+        await call(cluster, ["flushdb"])
+        await trio.sleep(10)
+        for name in NAMES:
+            assert (
+                sum(size for _, size in await cluster.disks[name].series(SERIES).sizes()) < 10_000
+            )
