@@ -227,6 +227,8 @@ class SimulatedCluster:
         """Takes the spans of nodes that are started from then on; None: they emit none."""
         self.skipped_s = 0.0
         """The virtual time that fast-forwarding has skipped."""
+        self.skip_ends_s: Final = list[float]()
+        """When each fast-forward that is under way ends."""
         self.busy_until_s = 0.0
         """When the last segment that workers and Redis have sent on a healthy path arrives."""
         self._carried = hashlib.blake2b()

@@ -14,6 +14,7 @@ worker that renews a lease for a month would otherwise stop the clock every few 
 """
 
 from collections.abc import Iterator
+from contextlib import ExitStack
 from typing import TYPE_CHECKING, Any, Final
 
 import trio
@@ -34,8 +35,10 @@ IDLE_POLLS_MAX: Final = 1000
 async def fast_forward(world: "SimulatedWorld", seconds: float) -> None:
     """Sleep, and skip most of the time. None of it counts towards the run's time limit."""
     end_s = world.now_s() + seconds
-    # Through this scope, concurrent calls know of each other's end.
-    with trio.move_on_at(end_s):
+    ends_s = world.cluster.skip_ends_s
+    with trio.move_on_at(end_s), ExitStack() as stack:
+        ends_s.append(end_s)
+        stack.callback(ends_s.remove, end_s)
         kept, threshold_s = {*_deadlines_s()}, PERIOD_S
         while True:
             world.cluster.clock.extend_horizon(min(PERIOD_S, end_s - world.now_s()))
@@ -45,7 +48,7 @@ async def fast_forward(world: "SimulatedWorld", seconds: float) -> None:
             far_s = now_s + threshold_s
             kept = {at_s for at_s in _deadlines_s() if at_s in kept or at_s > far_s}
             expiries = (at_s for at_s in _expiries_s(world) if at_s > far_s)
-            skip_s = min([end_s, *kept, *expiries]) - LEAD_S - now_s
+            skip_s = min([*ends_s, *kept, *expiries]) - LEAD_S - now_s
             if skip_s > 0:
                 _skip(world, skip_s)
             threshold_s *= 2

@@ -46,6 +46,9 @@ FRAMES: Final = "frames between nodes"
 REPAIRED: Final = "hypercache_dist_repair_keys_total"
 """The counter of records that anti-entropy has transferred, if it is enabled."""
 
+LOG_ROUNDS: Final = "hypercache_dist_ordered_rounds_total"
+"""The counter of commits and reads in ordered databases."""
+
 PROMISES_CLEARED: Final = "register_promises_settled"
 """The counter of attempts to clear abandoned promises."""
 
@@ -107,6 +110,7 @@ def work_of(counters: Mapping[str, float]) -> dict[str, float]:
     return {
         **{name: counters[name] for name in REPAIR_COUNTERS},
         REPAIRED: counters.get(REPAIRED, 0.0),
+        LOG_ROUNDS: counters.get(LOG_ROUNDS, 0.0),
         COMPARING: counters["digests_answered"] + clean_comparisons + other_comparisons,
         PURGED: counters["tombstones_purged"] + counters["gone_purged"],
     }

@@ -57,6 +57,7 @@ from chaos.world.ordered import Transacting
 from cluster.core.replicator.upkeep import abandoned_promises
 from cluster.core.ring.ring_spec import FIRST_EPOCH
 from cluster.errors import ClusterError
+from cluster.redis.core.ordered.replicating.follower import HEARTBEAT_S
 
 SETTLE_S_DEFAULT: Final = 60.0
 IDLE_S_DEFAULT: Final = 30.0
@@ -520,6 +521,8 @@ class Settling(Transacting):
         """Watch the counters for `idle_s`, and return violations for unexplained increases."""
         before, after = await self._traffic_between_clearings(idle_s)
         frames_max = frames_of_comparisons(len(self.living()), idle_s, self.sync_interval_s)
+        heartbeats = len(self.led_databases()) * (idle_s / HEARTBEAT_S + 1)
+        frames_max += 2 * (len(self.living()) - 1) * heartbeats  # to each owner, and back
         moved = self._moved(before, after, frames_max)
         if not moved or self._moved(before, after, frames_max + _rise(COMPARING, before, after)):
             return moved

@@ -110,7 +110,6 @@ def gateway_spec(wiring: Wiring, gateway: GatewayParts, saved: KnownBoots | None
             wiring,
             gateway.bind,
             gateway.client_environment,
-            lambda: gateway.replica_reader().rows,
             gateway.logs,
         ),
         ChildSpec("control", lambda: ControlActor(gateway.control()), mailbox=CONTROL_MAILBOX),

@@ -17,7 +17,6 @@ from cluster.redis.core.event_setting import setting_of
 from cluster.redis.core.ordered.budget import TRANSACTION_VALUES
 from cluster.redis.core.ordered.runtime.host import ScriptCall, ScriptRunner
 from cluster.redis.core.ordered.runtime.limits import OrderedLimits
-from cluster.redis.core.ordered.runtime.memory import RowMemory
 from cluster.redis.ordered.actor import OrderedActor
 from cluster.redis.ordered.files.series import LogSeries
 from cluster.redis.ordered.files.writer import LogWriters
@@ -28,7 +27,6 @@ from cluster.redis.port.reports.refusals import RefusalLog
 from cluster.services.asking import ask
 from cluster.services.messages.peers import GetMembers
 from cluster.services.node_context import NodeContext
-from cluster.services.replicator.row_account import RowAccount
 
 MESSAGES_MAX: Final = 16_384
 """Capacity of the actor's mailbox, which holds transactions and parts of peer messages."""
@@ -82,22 +80,15 @@ def _script_runner(wiring: Wiring, limits: OrderedLimits) -> ScriptRunner:
     return run_lua
 
 
-def _row_memory(rows: RowAccount) -> RowMemory:
-    return RowMemory(
-        rows.note_use, rows.is_full, rows.is_overrun, rows.room_bytes, rows.size_of, rows.free_bytes
-    )
-
-
 def ordered_spec(
     wiring: Wiring,
     bind: Callable[[], str],
     client_environment: Callable[[], Environment],
-    rows: Callable[[], RowAccount],
     series: Mapping[int, LogSeries] | None,
 ) -> ChildSpec:
     """Return the spec of the `ordered` actor.
 
-    `rows` is called once the replicator exists. `series` is None if the node has no disk.
+    `series` is None if the node has no disk.
     """
     config = wiring.config
     limits = OrderedLimits(
@@ -142,7 +133,6 @@ def ordered_spec(
             partial(list_keys, wiring.node),
             has_port=bool(config.resp_addresses),
             has_lua=find_spec("lupa") is not None,
-            memory=_row_memory(rows()),
             logs=logs,
             files=None if series is None else LogWriters(wiring.node, config.cluster_name, series),
             event_setting=setting_of(config.notify_keyspace_events or ""),

@@ -14,7 +14,7 @@ from cluster.redis.core.ordered.events.survey import EventSurvey
 from cluster.redis.core.ordered.inspecting import ExportPage, ExportRequest
 from cluster.redis.core.ordered.leading.queues import DatabaseQueues
 from cluster.redis.core.ordered.log.register import Registration
-from cluster.redis.core.ordered.log.reports import ReplicaState
+from cluster.redis.core.ordered.log.reports import LogState
 from cluster.redis.core.ordered.runtime.flows import Absentees, RollCall
 from cluster.redis.core.ordered.transactions import EventsCommitted, Transaction, TransactionOutcome
 from cluster.services.inboxes import StoreToOrdered, StoreToRedisPort
@@ -165,7 +165,7 @@ class RescueRows(Request[tuple[ExportPage, bool]]):
 
 
 @attrs.frozen
-class GetLogs(Request[list[ReplicaState]]):
+class GetLogs(Request[list[LogState]]):
     """Asks for the state of each log that this node holds or follows."""
 
 
@@ -203,14 +203,14 @@ class TakeEvents(Request[CommitsWithEvents]):
 
 
 @attrs.frozen
-class DiskNews:
+class LogDiskNews:
     """From the writer of a log to its own actor, which calls `deliver` to get the report."""
 
     deliver: Callable[[], None]
 
 
 ToOrdered: TypeAlias = (
-    DiskNews
+    LogDiskNews
     | StoreToOrdered
     # From the replicator.
     | Replies

@@ -38,7 +38,7 @@ from cluster.services.messages.front_door import (
 )
 from cluster.services.messages.hint_queue import GetHints, HintsHeld, WaitDrained
 from cluster.services.messages.history import GetHistory
-from cluster.services.messages.journal import GetJournal
+from cluster.services.messages.journal import GetJournal, SeriesChanged
 from cluster.services.messages.link import (
     GetIntroduction,
     LinkDown,
@@ -79,7 +79,6 @@ from cluster.services.messages.replicator import (
     AwaitRows,
     AwaitSaved,
     BootsKnown,
-    CheckMemory,
     ClientBatch,
     ClientGone,
     ComparedEqual,
@@ -101,6 +100,8 @@ from cluster.services.messages.replicator import (
     Missed,
     PeerBatch,
     RescueRecords,
+    RowRoom,
+    RowsHeld,
     ScanKeys,
     UncertainWrites,
     WaitIdle,
@@ -169,7 +170,7 @@ ToReplicator: TypeAlias = (
     | MergePage
     | PartitionsPulled
     # From the ordered databases.
-    | CheckMemory
+    | RowsHeld
     # For the journal.
     | JournalQuestion
     | ChangesSaved
@@ -268,7 +269,7 @@ ToPeers: TypeAlias = (
     | GetUnreachable
 )
 
-ToJournal: TypeAlias = ChangesToSave | GetJournal | Republish[ChangesSaved]
+ToJournal: TypeAlias = ChangesToSave | SeriesChanged | GetJournal | Republish[ChangesSaved]
 
 ToFrontDoor: TypeAlias = (
     PeerNews
@@ -290,7 +291,14 @@ ToFrontDoor: TypeAlias = (
 # that they receive from outside that package.
 
 StoreToOrdered: TypeAlias = (
-    PeerNews | PeerProgress | RingChanged | OrderedHeard | Drain | DegradedAlone | AwaitRows
+    PeerNews
+    | PeerProgress
+    | RingChanged
+    | OrderedHeard
+    | Drain
+    | DegradedAlone
+    | AwaitRows
+    | RowRoom
 )
 StoreToRedisPort: TypeAlias = (
     MembersChanged | ChannelsHeard | PeerProgress | Drain | GetClients | GetSlowRequests

@@ -28,11 +28,11 @@ ALLOWED = {
         "*",
         "PluginFailures ActorHealth",
     ),
-    "clock and network are the machine's": (
+    "clock, network and disk are the machine's": (
         "*",
         (
             "NodeClock AgreedTime SimulatedEnvironment MemoryTransport MemoryConnection Processor "
-            "MemoryNetwork"
+            "MemoryNetwork MemoryFiles"
         ),
     ),
     "access rules and limits hold for all ports at once": (

@@ -9,7 +9,6 @@ interrupts the deletion, the remaining old segments are harmless, because the ne
 rewritten partition as dropped. Any other order could leave a gap, which replay treats as damage.
 """
 
-from collections.abc import Sequence
 from typing import Final, Protocol
 
 import attrs
@@ -100,14 +99,19 @@ def next_partitions(table: Sizes, first: int, records: int) -> range:
     return range(first, end)
 
 
-class OtherSeries(Protocol):
-    """Segments beside the journal, which its status and metrics include."""
+@attrs.frozen
+class OtherSeries:
+    """The state of segments beside the journal, which its status and metrics include.
 
-    failure: OSError | None
+    Attributes:
+        quarantined_bytes: of the files that it has quarantined since the node started.
+        failure: why it cannot be saved, if so; `remedy` says what to do.
+    """
 
-    @property
-    def size_bytes(self) -> int:
-        """Their total size."""
+    size_bytes: int = 0
+    quarantined_bytes: int = 0
+    failure: str = ""
+    remedy: str = ""
 
 
 @attrs.define(eq=False)
@@ -128,7 +132,7 @@ class Upkeep:
         quarantined_bytes: size of the quarantined files.
         has_void_journal: whether the journal from before the node became void is in quarantine.
         saved: the last report.
-        others: the other series on the disk.
+        others: the other series on the disk, by database.
     """
 
     sizes: dict[int, int]
@@ -144,7 +148,7 @@ class Upkeep:
     quarantined_bytes: int = 0
     has_void_journal: bool = False
     saved: ChangesSaved = attrs.field(factory=ChangesSaved)
-    others: Sequence[OtherSeries] = ()
+    others: dict[int, OtherSeries] = attrs.field(factory=dict)
 
     @property
     def bytes(self) -> int:
@@ -154,7 +158,12 @@ class Upkeep:
     @property
     def total_bytes(self) -> int:
         """Like `bytes`, but with the other series."""
-        return self.bytes + sum(each.size_bytes for each in self.others)
+        return self.bytes + sum(each.size_bytes for each in self.others.values())
+
+    def note_other(self, database: int, state: OtherSeries) -> None:
+        """Take the state of the log of an ordered database."""
+        before, self.others[database] = self.others.get(database, OtherSeries()), state
+        self.quarantined_bytes += state.quarantined_bytes - before.quarantined_bytes
 
     def is_full(self, number: int) -> bool:
         """Return whether a segment has reached its maximum size."""

@@ -73,6 +73,10 @@ class MemorySizes:
         """Return a node's size, or None if it has not reported one."""
         return self.own_bytes if node == self._own else self._peers.get(node)
 
+    def known(self) -> tuple[tuple[NodeId, int], ...]:
+        """Return each node that has a size, with that size."""
+        return (self._own, self.own_bytes), *self._peers.items()
+
     def follow_peers(self, view: RingView, reachable: Iterable[NodeId], now: float) -> None:
         """Track which members are unreachable, and which have been so long enough to be gone."""
         members = {each.id for each in view.members}

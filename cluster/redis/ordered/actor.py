@@ -45,7 +45,6 @@ from cluster.redis.core.ordered.runtime.flows import (
 )
 from cluster.redis.core.ordered.runtime.host import OrderedHost, ScriptRunner
 from cluster.redis.core.ordered.runtime.limits import OrderedLimits
-from cluster.redis.core.ordered.runtime.memory import RowMemory
 from cluster.redis.core.ordered.runtime.scheduler import NodeScheduler
 from cluster.redis.core.ordered.sending.pending import PendingTransaction
 from cluster.redis.core.ordered.sending.sender import DatabaseSender
@@ -61,13 +60,13 @@ from cluster.redis.messages import (
     ClientsLeft,
     ConfirmPop,
     ContinueExport,
-    DiskNews,
     EndedTransaction,
     FromPort,
     GetLogs,
     GetQueues,
     ListDatabases,
     ListOldPeers,
+    LogDiskNews,
     PopReceipt,
     PortStops,
     ReadEventSetting,
@@ -83,6 +82,7 @@ from cluster.redis.messages import (
 )
 from cluster.redis.ordered import metrics
 from cluster.redis.ordered.coroutine import as_coroutine
+from cluster.redis.ordered.followed_memory import FollowedMemory
 from cluster.redis.ordered.log_reports import LogReports
 from cluster.redis.ordered.waiting_events import WaitingEvents
 from cluster.services.asking import ask
@@ -97,6 +97,7 @@ from cluster.services.messages.replicator import (
     AwaitRows,
     ClientBatch,
     GetReplicatorStatistics,
+    RowRoom,
     tell_gone,
 )
 from cluster.services.messages.ring_keeper import RingChanged
@@ -148,7 +149,7 @@ _Context: TypeAlias = Context[OrderedActorMessage]
 
 
 class LogFiles(Protocol):
-    """Saves the logs, in tasks of this actor that send it `DiskNews`."""
+    """Saves the logs, in tasks of this actor that send it `LogDiskNews`."""
 
     def open(
         self,
@@ -174,7 +175,6 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         list_keys: finds the pages that earlier releases wrote.
         has_port: whether this node has a Redis port.
         has_lua: whether it can run scripts.
-        memory: the node's memory for rows.
         logs: the databases that this node holds. They outlive the actor.
         files: saves them; None: the node has no disk.
         event_setting: see `--notify-keyspace-events`.
@@ -192,7 +192,6 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         *,
         has_port: bool,
         has_lua: bool,
-        memory: RowMemory,
         logs: dict[int, StoredLog],
         files: LogFiles | None = None,
         event_setting: EventSetting = OFF,
@@ -201,7 +200,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         self._peers: Final = FollowedPeers(node.trace)
         self._has_port: Final = has_port
         self._has_lua: Final = has_lua
-        self._memory: Final = memory
+        self._memory: Final = FollowedMemory(node)
         self._logs: Final = logs
         self._files: Final = files
         self._open_disk: OpenLogDisk | None = None
@@ -257,7 +256,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             linking_until=lambda: self._linking_until,
             owners=self._owners_of,
             logs=self._logs,
-            memory=self._memory,
+            memory=self._memory.view,
             open_disk=self._open_disk,
             wary_until=self._wary_until,
             may_lead=self._may_lead,
@@ -402,8 +401,10 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
                 self._on_replies(ctx, message)
             case OrderedHeard():
                 self._on_heard(ctx, message)
-            case DiskNews():
+            case LogDiskNews():
                 message.deliver()
+            case RowRoom():
+                self._memory.on_room(message)
             case _Due():
                 self._timer.fired()
             case PopReceipt():
@@ -759,7 +760,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         self._log_reports.follow(self._core)
         for level, text in self._core.take_log_lines():
             self._node.log(level, text)
-        wake_at = self._scheduler.wake_at
+        wake_at = min(self._scheduler.wake_at, self._memory.ask_if_due(ctx.now()))
         if wake_at < inf:
             self._timer.set_by(ctx, wake_at)
 

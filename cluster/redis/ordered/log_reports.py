@@ -9,7 +9,7 @@ import attrs
 from cluster.core.reserved_keys import database_label
 from cluster.core.types import MS_PER_S, NodeId
 from cluster.redis.core.ordered.databases import OrderedDatabases
-from cluster.redis.core.ordered.log.reports import LogEvent, ReplicaState
+from cluster.redis.core.ordered.log.reports import LogEvent, LogState
 from cluster.services.decisions import record_decision
 from cluster.services.node_context import NodeContext
 from cluster.services.vocabulary import Decision
@@ -22,7 +22,7 @@ _DECISIONS: Final = {
     LogEvent.CONVERTED: Decision.CONVERTS_DATABASE,
 }
 
-_GAUGES: Final[Mapping[str, tuple[str, Callable[[ReplicaState, NodeId], float]]]] = {
+_GAUGES: Final[Mapping[str, tuple[str, Callable[[LogState, NodeId], float]]]] = {
     "leading": ("1 if this node leads the database.", lambda x, node: x.leader == node),
     "in_sync": ("1 if commits wait for this node.", lambda x, node: node in x.members),
     "row_bytes": ("Memory used by the rows on this node.", lambda x, _: x.memory_bytes),
@@ -40,7 +40,7 @@ _GAUGES: Final[Mapping[str, tuple[str, Callable[[ReplicaState, NodeId], float]]]
 }
 
 
-def log_body(state: ReplicaState) -> dict[str, Any]:
+def log_body(state: LogState) -> dict[str, Any]:
     """Return one item of `logs` in the answer to `status`."""
     return {
         "database": state.database,
@@ -91,7 +91,7 @@ class LogReports:
                 family.follow(partial(self._value, core, database, read), str(database))
 
     def _value(
-        self, core: OrderedDatabases, database: int, read: Callable[[ReplicaState, NodeId], float]
+        self, core: OrderedDatabases, database: int, read: Callable[[LogState, NodeId], float]
     ) -> float:
         state = core.state_of(database)
         return 0 if state is None else float(read(state, self._node.node_id))

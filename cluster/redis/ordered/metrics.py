@@ -26,6 +26,10 @@ _ROWS: Final[Mapping[str, CounterRow]] = {
         "Client writes that waited past their deadline for an outcome.",
     ),
     "commits": ("ordered_commits", "Commits made as an ordered database leader."),
+    "rounds": (
+        "ordered_rounds",
+        "Commits and reads for which a leader has asked the other owners.",
+    ),
     "takeovers": (
         "ordered_takeovers",
         "Times this node became an ordered database leader.",

@@ -52,7 +52,7 @@ from cluster.services.journal.contents import packed, packed_head
 from cluster.services.journal.files import VOID, JournalFiles, old_ending
 from cluster.services.journal.loading import rewrite_tail
 from cluster.services.journal.steps import StepRunner, Steps
-from cluster.services.messages.journal import GetJournal, JournalStatus
+from cluster.services.messages.journal import GetJournal, JournalStatus, SeriesChanged
 from cluster.services.messages.republish import Republish
 from cluster.services.node_context import NodeContext
 from cluster.services.vocabulary import Decision
@@ -223,6 +223,8 @@ class Journal(Behaviour[ToJournal]):
             case ChangesToSave():
                 if message.question is self._question:  # else it was asked before a crash
                     self._runner.resume(message)
+            case SeriesChanged():
+                self._upkeep.note_other(message.database, message.state)
             case GetJournal():
                 ctx.answer(message, self._status())
             case Republish():
@@ -233,9 +235,9 @@ class Journal(Behaviour[ToJournal]):
     def _status(self) -> JournalStatus:
         upkeep = self._upkeep
         failure, remedy = upkeep.saved.failure, self._remedy
-        for error in filter(None, (each.failure for each in upkeep.others if not failure)):
-            failure = error.strerror or str(error)
-            remedy = disk_remedy(error.errno, self._node.node_id)
+        for other in upkeep.others.values():
+            if not failure:
+                failure, remedy = other.failure, other.remedy
         return JournalStatus(
             self._behind_s(),
             upkeep.total_bytes,

@@ -3,6 +3,7 @@
 import attrs
 
 from actors import Request
+from cluster.core.journal.upkeep import OtherSeries
 
 
 @attrs.frozen
@@ -27,3 +28,11 @@ class JournalStatus:
 @attrs.frozen
 class GetJournal(Request[JournalStatus]):
     """Asks `journal` for its status."""
+
+
+@attrs.frozen
+class SeriesChanged:
+    """Tells `journal` about the files of an ordered database."""
+
+    database: int
+    state: OtherSeries

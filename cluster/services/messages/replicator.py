@@ -37,6 +37,7 @@ from cluster.core.messages.transfer import (
 )
 from cluster.core.owners.availability import Availability
 from cluster.core.owners.known_boots import BootRows
+from cluster.core.owners.memory_sizes import UNLIMITED_BYTES
 from cluster.core.owners.peer_journals import PositionRow
 from cluster.core.replicator.recovery.majority import PossibleLoss
 from cluster.core.storage.counting import KeyCount, KeySelection
@@ -462,8 +463,21 @@ class RecoveryStatus:
 
 
 @attrs.frozen
-class CheckMemory:
-    """Wakes `replicator` to measure memory and evict values, because rows need room."""
+class RowsHeld:
+    """Tells `replicator` the size of the rows of ordered databases. It answers with `RowRoom`."""
+
+    size_bytes: int
+
+
+@attrs.frozen
+class RowRoom:
+    """Tells `ordered` about the node's memory; `redis.core.ordered.runtime.memory` has details."""
+
+    is_full: bool = False
+    is_overrun: bool = False
+    room_bytes: int = UNLIMITED_BYTES
+    free_bytes: int = UNLIMITED_BYTES
+    sizes: tuple[tuple[str, int], ...] = ()
 
 
 @attrs.frozen

@@ -144,6 +144,7 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> BuiltRepl
         memory_watch=MemoryWatch(
             node, time, replicas, options.machine, dispatcher.recovery.follow_size, refusals
         ),
+        rows=RowAccount(replicas, dispatcher.recovery.sizes, node.refs.ordered, options.machine),
         popular=popular,
         followers=followers,
         queries=queries,
@@ -151,8 +152,7 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> BuiltRepl
         journal=journal,
     )
     actor = Replicator(node, coordinator, parts)
-    rows = RowAccount(replicas, dispatcher.recovery.sizes, node.refs.replicator, options.machine)
-    return BuiltReplicator(actor, ReplicaReader(coordinator, metrics, ledger, rows), flush_answers)
+    return BuiltReplicator(actor, ReplicaReader(coordinator, metrics, ledger), flush_answers)
 
 
 def _build_coordinator(

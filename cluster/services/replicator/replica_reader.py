@@ -13,20 +13,14 @@ from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.reserved_keys import any_reserved
 from cluster.core.types import KEY_BYTES_MAX
 from cluster.services.replicator.metrics import ReplicatorMetrics
-from cluster.services.replicator.row_account import RowAccount
 
 
 class ReplicaReader:
-    """Read-only access to this node's replicas. `rows` shares their memory limit."""
+    """Read-only access to this node's replicas."""
 
     def __init__(
-        self,
-        coordinator: Coordinator,
-        metrics: ReplicatorMetrics,
-        journal: JournalLedger | None,
-        rows: RowAccount,
+        self, coordinator: Coordinator, metrics: ReplicatorMetrics, journal: JournalLedger | None
     ) -> None:
-        self.rows: Final = rows
         self._coordinator: Final = coordinator
         self._metrics: Final = metrics
         self._journal: Final = journal

@@ -32,7 +32,6 @@ from cluster.services.messages.replicator import (
     AcknowledgeLoss,
     AwaitSaved,
     BootsKnown,
-    CheckMemory,
     ClientBatch,
     ClientGone,
     ComparedEqual,
@@ -52,6 +51,7 @@ from cluster.services.messages.replicator import (
     MergeRecords,
     PeerBatch,
     RescueRecords,
+    RowsHeld,
     ScanKeys,
     WaitIdle,
 )
@@ -94,6 +94,7 @@ from cluster.services.replicator.metrics import ReplicatorMetrics
 from cluster.services.replicator.pushes import Pushes
 from cluster.services.replicator.record_queries import RecordQueries
 from cluster.services.replicator.replica_recovery import ReplicaRecovery
+from cluster.services.replicator.row_account import RowAccount
 
 
 class _Phase(Enum):
@@ -130,6 +131,7 @@ class ReplicatorParts:
     recovering: ReplicaRecovery
     memory: MemoryManager
     memory_watch: MemoryWatch
+    rows: RowAccount
     popular: PopularityReports
     followers: Followers
     queries: RecordQueries
@@ -277,8 +279,8 @@ class Replicator(Behaviour[ReplicatorMessage]):
                 parts.timers.sweep_expired(ctx)
             case EvictionDue():
                 parts.memory.evict(ctx)
-            case CheckMemory():
-                pass  # `_before_change` has measured it, and `settled` schedules eviction
+            case RowsHeld():
+                parts.rows.on_held(message)  # `settled` schedules eviction
             case PopularityReportDue():
                 parts.popular.report()
             case PurgeDue():

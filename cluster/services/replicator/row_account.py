@@ -1,8 +1,4 @@
-"""Counts the rows of ordered databases towards the replicator's memory limit.
-
-Every acknowledgement of a log entry says whether its sender is full, so the `ordered` actor calls
-these methods directly. That is safe because the replicator's handlers never await.
-"""
+"""Counts the rows of ordered databases towards the replicator's memory limit."""
 
 from typing import Final
 
@@ -10,56 +6,40 @@ from actors import Ref
 from cluster.core.owners.memory_sizes import UNLIMITED_BYTES, MemorySizes
 from cluster.core.replicator.own_replicas import OwnReplicas
 from cluster.core.storage.memory.sizing import MachineMemory, records_within
-from cluster.services.messages.replicator import CheckMemory
+from cluster.services.messages.replicator import RowRoom, RowsHeld
 
 
 class RowAccount:
-    """Implements `redis.core.ordered.runtime.memory.RowMemory`, which describes the methods."""
+    """Answers `RowsHeld`."""
 
     def __init__(
         self,
         replicas: OwnReplicas,
         sizes: MemorySizes,
-        replicator: Ref[CheckMemory],
+        ordered: Ref[RowRoom],
         machine: MachineMemory | None,
     ) -> None:
         self._replicas: Final = replicas
-        self.size_of: Final = sizes.size_of
-        self._replicator: Final = replicator
+        self._sizes: Final = sizes
+        self._ordered: Final = ordered
         self._machine: Final = machine
-        self._is_full = False
+        self._was_full = False
 
-    def note_use(self, size_bytes: int) -> None:
-        """Set the size of the rows, and let the replicator evict values if necessary."""
-        if self._replicas.table.count_rows(size_bytes):
-            self._replicator.tell(CheckMemory())  # a full mailbox wakes it anyway
-
-    def is_full(self) -> bool:
-        """Return whether the rows must not grow."""
-        limit = self._replicas.memory_limit
-        was_full = self._is_full
-        self._is_full = limit is not None and not limit.has_room_for_rows()
-        if self._is_full and self._replicas.table.page_bytes:
+    def on_held(self, held: RowsHeld) -> None:
+        """Set the size of the rows, and say how much room is left."""
+        table, limit, machine = self._replicas.table, self._replicas.memory_limit, self._machine
+        table.count_rows(held.size_bytes)
+        free_bytes = UNLIMITED_BYTES if machine is None else max(machine.spare().above_reserve, 0)
+        if limit is None:
+            room_bytes = records_within(free_bytes) + table.page_bytes
+            is_full = is_overrun = False
+        else:
+            room_bytes, is_overrun = limit.room_for_rows, limit.refuses_rows()
             # After a conversion, a database is stored twice until its pages have been removed.
-            self._is_full = not (self.room_bytes() and self.free_bytes())
-        if limit is None or not self._is_full:
-            return False
-        limit.refusals.value += not was_full  # leaders count the commands that they refuse
-        self._replicator.tell(CheckMemory())  # the container may have more memory by now
-        return True
-
-    def is_overrun(self) -> bool:
-        """Return whether this node is undersized and must refuse rows."""
-        limit = self._replicas.memory_limit
-        return limit is not None and limit.refuses_rows()
-
-    def room_bytes(self) -> int:
-        """Return how many more bytes of rows fit."""
-        if (limit := self._replicas.memory_limit) is not None:
-            return limit.room_for_rows
-        return records_within(self.free_bytes()) + self._replicas.table.page_bytes
-
-    def free_bytes(self) -> int:
-        """Return how much more the process may allocate."""
-        machine = self._machine
-        return UNLIMITED_BYTES if machine is None else max(machine.spare().above_reserve, 0)
+            is_doubled = table.page_bytes and room_bytes and free_bytes
+            is_full = not (limit.has_room_for_rows() or is_doubled)
+            # Leaders count the commands that they refuse.
+            limit.refusals.value += is_full and not self._was_full
+        self._was_full = is_full
+        room = RowRoom(is_full, is_overrun, room_bytes, free_bytes, self._sizes.known())
+        self._ordered.tell_control(room)

@@ -10,7 +10,7 @@ from actors.testing import virtual
 from cluster.cli.commands.survey import waiting_line
 from cluster.core.reserved_keys import DATABASES
 from cluster.errors import InvalidValue, Unavailable
-from cluster.redis.core.ordered.replicating.replica import Replica
+from cluster.redis.core.ordered.replicating.replica import LogReplica
 from tests.cluster.kit.ring_changes import add_guest
 from tests.redis.port.ordered.kit import ask, ordered
 
@@ -22,7 +22,7 @@ USED = DATABASES[:6]
 
 @contextmanager
 def copies_are_lost():
-    with patch.object(Replica, "on_copy", lambda *_: None):
+    with patch.object(LogReplica, "on_copy", lambda *_: None):
         yield
 
 

@@ -6,7 +6,7 @@ from typing import Final
 
 import attrs
 
-from cluster.redis.core.ordered.log.entries import Entry, Image, Position
+from cluster.redis.core.ordered.log.entries import Image, LogEntry, Position
 from cluster.redis.core.ordered.log.stored import StoredLog
 
 
@@ -27,13 +27,13 @@ class ModelDisk:
         on_queued: Callable[[], None] = lambda: None,
     ) -> None:
         self.saved: Final = saved
-        self.queue: Final = deque[Image | Entry | None]()
+        self.queue: Final = deque[Image | LogEntry | None]()
         self._report: Final = report
         self._on_queued: Final = on_queued
         self.wants_image = True
         self._has_image = False
 
-    def append(self, entry: Entry) -> None:
+    def append(self, entry: LogEntry) -> None:
         """See `LogDisk`. An entry before the first image is saved with that image."""
         if self._has_image:
             self._add(entry)
@@ -51,7 +51,7 @@ class ModelDisk:
         self.wants_image, self._has_image = True, False
         self._add(None)
 
-    def _add(self, write: Image | Entry | None) -> None:
+    def _add(self, write: Image | LogEntry | None) -> None:
         self.queue.append(write)
         self._on_queued()
 
@@ -65,7 +65,7 @@ class ModelDisk:
         if not self.queue:
             return
         write = self.queue.popleft()
-        if isinstance(write, Entry):
+        if isinstance(write, LogEntry):
             write = attrs.evolve(self.saved[0], entries=[*self.saved[0].entries, write])
         self.saved[:] = [write] if write else []
         if write:

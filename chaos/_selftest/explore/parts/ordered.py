@@ -24,7 +24,7 @@ from cluster.core.reserved_keys import register_key
 from cluster.core.storage.record import value_of
 from cluster.redis.core.commands.answers import decoded
 from cluster.redis.core.ordered.changes import apply_chunk
-from cluster.redis.core.ordered.log.entries import Entry, Position
+from cluster.redis.core.ordered.log.entries import LogEntry, Position
 from cluster.redis.core.ordered.log.register import Registration, registration_of
 from cluster.redis.core.ordered.log.stored import StoredLog
 from cluster.redis.core.ordered.rows import Rows
@@ -260,7 +260,7 @@ def _mark_of(operation: KeyOperation) -> bytes:
     return b"mark%d." % operation.began
 
 
-def _rows_of(table: RowTable, *entries: Entry) -> dict[bytes, bytes]:
+def _rows_of(table: RowTable, *entries: LogEntry) -> dict[bytes, bytes]:
     """Return the rows that a table would have after some entries."""
     table = table.copy()
     for chunk in (chunk for entry in entries for chunk in entry.chunks):

@@ -170,7 +170,7 @@ def _message_in(items: list[memoryview], *, is_relayed: bool = False) -> Ordered
         outcomes = [*map(outcome_in, items)]
         return BatchCommitted(number, outcomes, last, term, bool(is_unsaved), bool(keeps_scripts))
     if tag == _RELAYED and not is_relayed:
-        is_of_log = items[2][:1] == log_messages.MARK
+        is_of_log = bytes(items[2][:1]) == log_messages.MARK
         inner = (
             log_messages.message_in(bytes(items[2]))
             if is_of_log

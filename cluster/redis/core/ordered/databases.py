@@ -24,7 +24,7 @@ from cluster.redis.core.ordered.log.messages import (
     LogSurveyed,
 )
 from cluster.redis.core.ordered.log.register import Registration
-from cluster.redis.core.ordered.log.reports import ReplicaState
+from cluster.redis.core.ordered.log.reports import LogState
 from cluster.redis.core.ordered.migration.old_pages import old_head_of
 from cluster.redis.core.ordered.replicating.replication import Replication
 from cluster.redis.core.ordered.replicating.ways import send_by
@@ -108,18 +108,18 @@ class OrderedDatabases:
         sender = self.used.get(database)
         return sender.leader.replication if sender and sender.leader else None
 
-    def states(self) -> list[ReplicaState]:
+    def states(self) -> list[LogState]:
         """The state of each database that this node holds or follows."""
         return [*filter(None, map(self.state_of, sorted(self.replicas)))]
 
-    def state_of(self, database: int) -> ReplicaState | None:
+    def state_of(self, database: int) -> LogState | None:
         """The state of a database in `replicas`; None if this node neither holds nor follows it."""
         replica, owners = self.replicas[database], self._host.owners(database).everyone
         if not (replica.log.origin or (replica.leader and self._host.node in owners)):
             return None
         leading = self._replication(database)
         is_followed = leading or replica.leader in self._host.reachable
-        return ReplicaState(
+        return LogState(
             database=database,
             leader=replica.leader if is_followed else "",
             term=replica.promised,
@@ -133,7 +133,7 @@ class OrderedDatabases:
         )
 
     def wait_until_caught_up(self, database: int, is_wanted: Callable[[], bool]) -> Flow[None]:
-        """Wait for `Replica.is_caught_up` if this node is an owner; raises `StoreFailedError`."""
+        """If this node is an owner, wait until it is caught up; raises `StoreFailedError`."""
         host = self._host
         _, registration = yield from DatabaseStore(self.common, host, database).read()
         for looks in count() if registration.members else ():

@@ -19,7 +19,7 @@ import msgpack
 from cluster.core.types import NODE_ID_CHARS_MAX, CoreError, NodeId, hash_of
 from cluster.redis.core.ordered.changes import apply_chunk
 from cluster.redis.core.ordered.pieces import name_of
-from cluster.redis.core.ordered.replicating.replica import Replica
+from cluster.redis.core.ordered.replicating.replica import LogReplica
 from cluster.redis.core.ordered.replicating.takeover import DAMAGE_ROW
 from cluster.redis.core.ordered.rows import Rows
 from cluster.redis.core.ordered.runtime.flows import Flow
@@ -123,7 +123,7 @@ class Inspections:
         return page
 
     def rescue(
-        self, replica: Replica | None, token: str, request: ExportRequest
+        self, replica: LogReplica | None, token: str, request: ExportRequest
     ) -> Flow[tuple[ExportPage, bool]]:
         """Begin an export of this node's log up to its last entry, committed or not.
 

@@ -107,7 +107,8 @@ class RowTable:
 
     def change(self, changes: Changes) -> list[tuple[bytes, bytes | None]]:
         """Set or delete rows. Returns their keys with the values that they had."""
-        bounds, counts, sizes, replaced = self._bounds, self._counts, self._sizes, []
+        bounds, counts, sizes = self._bounds, self._counts, self._sizes
+        replaced: list[tuple[bytes, bytes | None]] = []
         for key, value in changes.items():
             at = bisect_right(bounds, key) - 1
             if (rows := self._open.get(bounds[at])) is None:
@@ -213,10 +214,14 @@ class RowTable:
         """Return a table with the same rows. This takes about 10 ms at a million keys."""
         return RowTable().become(self)
 
+    def close_all(self) -> None:
+        """Make all leaves immutable."""
+        for bound in [*self._open]:
+            self._close(bound)
+
     def become(self, other: RowTable) -> Self:
         """Replace all rows by those of another table."""
-        for bound in [*other._open]:
-            other._close(bound)
+        other.close_all()
         self._bounds, self._leaves = other._bounds.copy(), other._leaves.copy()
         self._counts, self._sizes = other._counts.copy(), other._sizes.copy()
         self._open.clear()

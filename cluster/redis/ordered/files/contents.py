@@ -16,7 +16,7 @@ import attrs
 import msgpack
 
 from cluster.core.journal.frames import NewerFormatError
-from cluster.redis.core.ordered.log.entries import Entry, Image, Position
+from cluster.redis.core.ordered.log.entries import Image, LogEntry, Position
 from cluster.redis.core.ordered.packing import UnpackError
 
 FORMAT: Final = 1
@@ -87,7 +87,7 @@ def head_of(content: bytes) -> LogHead:
     return LogHead(**{each.name: fields[each.name] for each in wanted})
 
 
-def packed_chunk(kind: Kind, entry: Entry, number: int) -> bytes:
+def packed_chunk(kind: Kind, entry: LogEntry, number: int) -> bytes:
     """Return the frame content for one chunk of an entry, or for an entry that has none."""
     chunks = entry.chunks
     numbers = *entry.previous, entry.position.term, entry.committed, number, len(chunks)
@@ -122,7 +122,7 @@ class EntryReader:
         self._position: Position | None = None
         self._chunks: list[bytes] = []
 
-    def add(self, content: bytes) -> Entry | None:
+    def add(self, content: bytes) -> LogEntry | None:
         """Read a frame with a chunk, and return the entry that it ends. Raises `UnpackError`."""
         fields = _unpacked(content, list)
         if [*map(type, fields)] != [int, int, int, int, int, int, bytes]:
@@ -137,7 +137,7 @@ class EntryReader:
         if len(self._chunks) < count:
             return None
         previous = Position(previous_term, previous_index)
-        return Entry(previous, position, committed, self._chunks[:count])
+        return LogEntry(previous, position, committed, self._chunks[:count])
 
 
 def _unpacked[T: (list[Any], dict[str, Any])](content: bytes, kind: type[T]) -> T:

@@ -19,7 +19,7 @@ from cluster.core.journal.frames import (
     check_start,
     frames_after,
 )
-from cluster.redis.core.ordered.log.entries import Entry, Image, Position
+from cluster.redis.core.ordered.log.entries import Image, LogEntry, Position
 from cluster.redis.core.ordered.log.stored import StoredLog
 from cluster.redis.core.ordered.packing import UnpackError
 from cluster.redis.core.ordered.table import RowTable
@@ -52,7 +52,7 @@ class LogSegment:
     known_bytes: int | None
     head: LogHead | None = None
     table: RowTable = attrs.field(factory=RowTable)
-    entries: list[Entry] = attrs.field(factory=list)
+    entries: list[LogEntry] = attrs.field(factory=list)
     last: JournalFrame = attrs.field(default=JournalFrame(b"", 0, 0))
     is_complete: bool = False
     lacks_rows: bool = True

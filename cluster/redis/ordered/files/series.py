@@ -5,9 +5,9 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Final
 
-from cluster.core.journal.disk_errors import DAMAGE_RUNBOOK
+from cluster.core.journal.disk_errors import DAMAGE_RUNBOOK, disk_remedy
 from cluster.core.journal.frames import NewerFormatError
-from cluster.core.journal.upkeep import Upkeep
+from cluster.core.journal.upkeep import OtherSeries
 from cluster.core.reserved_keys import DATABASES, database_label
 from cluster.errors import ConfigError
 from cluster.redis.core.ordered.log.stored import StoredLog
@@ -37,7 +37,7 @@ class LogSeries:
         failure: the error that has kept the log from being saved, if any.
     """
 
-    def __init__(self, database: int, files: JournalFiles, upkeep: Upkeep, last: int = 0) -> None:
+    def __init__(self, database: int, files: JournalFiles, last: int = 0) -> None:
         self.database: Final = database
         self.files: Final = files.series(series_name(database))
         self.log = StoredLog()
@@ -47,11 +47,18 @@ class LogSeries:
         self.last = last
         self.is_unchanged = True
         self.failure: OSError | None = None
-        self._upkeep: Final = upkeep
+        self._quarantined_bytes = 0
         self._unrelated: set[int] = set()
         """Replaced segments of another origin. They may be the only copy, so they are kept."""
         self._unproven_from: int | None = None
         """See `Upkeep`."""
+
+    def state(self, node: str) -> OtherSeries:
+        """Return what the journal of this node reports about the series."""
+        if (error := self.failure) is None:
+            return OtherSeries(self.size_bytes, self._quarantined_bytes)
+        why, remedy = error.strerror or str(error), disk_remedy(error.errno, node)
+        return OtherSeries(self.size_bytes, self._quarantined_bytes, why, remedy)
 
     @property
     def size_bytes(self) -> int:
@@ -128,7 +135,7 @@ class LogSeries:
         for number in sorted(numbers):
             with suppress(FileNotFoundError):
                 await self.files.quarantine(number, suffix.removeprefix("."))
-            self._upkeep.quarantined_bytes += self.sizes.pop(number, 0)
+            self._quarantined_bytes += self.sizes.pop(number, 0)
 
 
 async def load_logs(
@@ -143,12 +150,12 @@ async def load_logs(
     lasts, logs = await journal.files.last_numbers(), dict[int, LogSeries]()
     for database in DATABASES:
         name = series_name(database)
-        series = LogSeries(database, journal.files, journal.upkeep, lasts.get(name, 0))
+        series = LogSeries(database, journal.files, lasts.get(name, 0))
         if series.last:
             try:
                 await series.load(cluster, node, warn)
             except NewerFormatError as error:
                 raise ConfigError(f"--data-dir: the log {name}-*: {error}") from None
         logs[database] = series
-    journal.upkeep.others = [*logs.values()]
+        journal.upkeep.note_other(database, series.state(node))
     return logs

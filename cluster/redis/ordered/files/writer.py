@@ -22,15 +22,17 @@ import trio
 from actors import Context
 from cluster.core.journal.disk_errors import disk_remedy
 from cluster.core.journal.frames import START, framed
+from cluster.core.journal.upkeep import OtherSeries
 from cluster.core.reserved_keys import database_label
-from cluster.redis.core.ordered.log.entries import Entry, Image, Position
+from cluster.redis.core.ordered.log.entries import Image, LogEntry, Position
 from cluster.redis.core.ordered.log.stored import ENTRY_MEMORY_BYTES, StoredLog
-from cluster.redis.messages import DiskNews
+from cluster.redis.messages import LogDiskNews
 from cluster.redis.ordered.files.contents import SEAL, Kind, LogHead, image_contents, packed_chunk
 from cluster.redis.ordered.files.series import LogSeries
 from cluster.services.journal.appender import Append
 from cluster.services.journal.journal import AGAIN, DiskCounters
 from cluster.services.journal.steps import StepRunner, Steps
+from cluster.services.messages.journal import SeriesChanged
 from cluster.services.node_context import NodeContext
 
 GROWTH: Final = 3
@@ -74,7 +76,7 @@ class _Generation:
     image_entries_bytes: int
     contents: Iterator[bytes] | None = None
     """The rest of the image; None once it is complete."""
-    entries: deque[Entry] = attrs.field(factory=deque)
+    entries: deque[LogEntry] = attrs.field(factory=deque)
     chunks_taken: int = 0
     queued_bytes: int = 0
 
@@ -106,7 +108,7 @@ class LogWriter:
 
     def __init__(
         self,
-        ctx: Context[DiskNews],
+        ctx: Context[LogDiskNews],
         node: NodeContext,
         cluster: str,
         series: LogSeries,
@@ -118,8 +120,9 @@ class LogWriter:
         self._cluster: Final = cluster
         self._series: Final = series
         self._on_report: Final = report
-        self._news: Final = DiskNews(self._deliver)
+        self._news: Final = LogDiskNews(self._deliver)
         self._unreported: Position | None = None
+        self._told: OtherSeries | None = None
         self._limits: Final = limits
         self._counters: Final = DiskCounters(node.registry)
         self._leads_up = series.is_unchanged and bool(series.chain)
@@ -146,7 +149,7 @@ class LogWriter:
         error = self._series.failure
         return "" if error is None else error.strerror or str(error)
 
-    def append(self, entry: Entry) -> None:
+    def append(self, entry: LogEntry) -> None:
         """See `LogDisk`."""
         generation = self._next or self._current
         if generation is None or generation.queued_bytes > self._limits.queued_bytes:
@@ -187,7 +190,15 @@ class LogWriter:
     def _report(self, position: Position | None) -> None:
         """Tell the actor. The position stays here, since the log may be replaced meanwhile."""
         self._unreported = position or self._unreported
+        if position is None:
+            self._tell_journal()
         self._ctx.ref.hand_over(self._news, is_control=True)
+
+    def _tell_journal(self) -> None:
+        state, journal = self._series.state(self._node.node_id), self._node.refs.journal
+        if state != self._told and journal is not None:
+            self._told = state
+            journal.tell_control(SeriesChanged(self._series.database, state))
 
     def _deliver(self) -> None:
         position, self._unreported = self._unreported, None
@@ -239,6 +250,7 @@ class LogWriter:
                 await work()
         except OSError as error:
             self._error = error
+        self._tell_journal()
         self._wake()
 
     # ------------------------------------------------------------------ writing
@@ -415,7 +427,7 @@ class LogWriters:
 
     def open(
         self,
-        ctx: Context[DiskNews],
+        ctx: Context[LogDiskNews],
         database: int,
         log: StoredLog,
         report: Callable[[Position | None], None],

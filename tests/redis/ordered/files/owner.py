@@ -13,7 +13,7 @@ from cluster.core.journal.startup_state import FoundJournal
 from cluster.core.journal.upkeep import Upkeep
 from cluster.core.telemetry.metrics import Registry
 from cluster.redis.core.ordered.changes import CLEAR, apply_chunk
-from cluster.redis.core.ordered.log.entries import START, Entry, Image, Position
+from cluster.redis.core.ordered.log.entries import START, Image, LogEntry, Position
 from cluster.redis.core.ordered.table import RowTable
 from cluster.redis.ordered.files.series import load_logs, series_name
 from cluster.redis.ordered.files.writer import SMALL_LIMITS, LogWriter
@@ -132,7 +132,7 @@ class Owner:
             counts = rng.choices((1, 3, 9), k=rng.choice((0, 1, 1, 1, 4)))
             chunks = [msgpack.packb(self.rows(n) | dict.fromkeys(self.rows(1))) for n in counts]
             chunks = [CLEAR, *chunks] if rng.random() < 0.01 else chunks
-        entry = Entry(previous, Position(self.term, previous.index + 1), previous.index, chunks)
+        entry = LogEntry(previous, Position(self.term, previous.index + 1), previous.index, chunks)
         assert log.accept(entry)
         while log.apply_some():
             pass

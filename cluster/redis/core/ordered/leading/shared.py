@@ -9,7 +9,7 @@ from cluster.redis.core.ordered.budget import LeaderBudget
 from cluster.redis.core.ordered.inspecting import Inspections
 from cluster.redis.core.ordered.leading.reserve import WorkerReserve
 from cluster.redis.core.ordered.log.stored import StoredLog
-from cluster.redis.core.ordered.replicating.replica import Replica
+from cluster.redis.core.ordered.replicating.replica import LogReplica
 from cluster.redis.core.ordered.runtime.flows import Flow
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import NodeScheduler
@@ -38,14 +38,16 @@ class SharedLeaderState:
         self.inspections: Final = Inspections(self._scheduler, host.node)
         self.hand_over_at: Final[dict[int, float]] = {}
         self.failed_at = -inf
-        self.replicas: Final[dict[int, Replica]] = {}
+        self.replicas: Final[dict[int, LogReplica]] = {}
         self.reserves: Final = defaultdict[int, WorkerReserve](lambda: WorkerReserve(host))
 
-    def replica(self, database: int) -> Replica:
+    def replica(self, database: int) -> LogReplica:
         """Return this node's part in the log of a database."""
         if database not in self.replicas:
             log = self._host.logs.setdefault(database, StoredLog())
-            self.replicas[database] = Replica(self._node.new_scheduler(), self._host, database, log)
+            self.replicas[database] = LogReplica(
+                self._node.new_scheduler(), self._host, database, log
+            )
         return self.replicas[database]
 
     def before_copy(self, texts: Iterable[bytes]) -> Flow[None]:

@@ -38,7 +38,7 @@ from cluster.redis.core.ordered.leading.execution import (
 from cluster.redis.core.ordered.leading.queues import QueueWatch
 from cluster.redis.core.ordered.leading.shared import SharedLeaderState
 from cluster.redis.core.ordered.leading.slices import in_slices
-from cluster.redis.core.ordered.replicating.replica import Replica
+from cluster.redis.core.ordered.replicating.replica import LogReplica
 from cluster.redis.core.ordered.replicating.replication import Replication
 from cluster.redis.core.ordered.replicating.takeover import DAMAGE_ROW
 from cluster.redis.core.ordered.runtime.flows import Flow
@@ -85,7 +85,7 @@ class Term:
         scheduler: FlowScheduler,
         host: OrderedHost,
         shared: SharedLeaderState,
-        replica: Replica,
+        replica: LogReplica,
         replication: Replication,
     ) -> None:
         self._scheduler: Final = scheduler

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import Protocol
 
-from cluster.redis.core.ordered.log.entries import Entry, Image, Position
+from cluster.redis.core.ordered.log.entries import Image, LogEntry, Position
 from cluster.redis.core.ordered.log.stored import StoredLog
 
 
@@ -22,7 +22,7 @@ class LogDisk(Protocol):
     def failure(self) -> str:
         """Why the disk does not work; empty if it does."""
 
-    def append(self, entry: Entry) -> None:
+    def append(self, entry: LogEntry) -> None:
         """Save an entry that `StoredLog.accept` has taken, maybe in place of earlier ones."""
 
     def begin(self, image: Image, *, continues: bool) -> None:

@@ -20,7 +20,7 @@ START: Final = Position(0, 0)
 
 
 @attrs.define
-class Entry:
+class LogEntry:
     """The changes of one commit. They take effect together or not at all.
 
     Attributes:
@@ -55,4 +55,4 @@ class Image:
     origin: int
     position: Position
     table: RowTable
-    entries: Sequence[Entry] = ()
+    entries: Sequence[LogEntry] = ()

@@ -1,7 +1,6 @@
 """The messages between the owners of a database. Each is a msgpack array: a tag and its fields."""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from functools import partial
 from itertools import compress, islice, repeat
 from operator import attrgetter, call
 from typing import Any, Final, NamedTuple, TypeAlias, get_args, get_origin, get_type_hints
@@ -11,15 +10,15 @@ import msgpack
 
 from cluster.core.types import NodeId, hash_of
 from cluster.redis.core.ordered.changes import CLEAR
-from cluster.redis.core.ordered.log.entries import START, Entry, Position
+from cluster.redis.core.ordered.log.entries import START, LogEntry, Position
 
 MARK: Final = b"\xff"
 """Precedes the array. No other message about ordered databases begins with it."""
 _NUMBERED_BYTES: Final = 40
 
 
-_position: Final[Callable[[Sequence[int]], Position]] = partial(tuple.__new__, Position)
-"""Converts an array whose type was checked, faster than `Position._make`."""
+def _position(pair: Sequence[int]) -> Position:
+    return tuple.__new__(Position, pair)  # its type was checked, and this is faster than `_make`
 
 
 class EntryPiece(NamedTuple):
@@ -227,7 +226,7 @@ def request_in(data: bytes) -> int:
         return 0
 
 
-def pieces_of(entries: Iterable[Entry]) -> Iterator[EntryPiece]:
+def pieces_of(entries: Iterable[LogEntry]) -> Iterator[EntryPiece]:
     """Divide entries, each of which has at least one chunk."""
     for each in entries:
         total = len(each.chunks)
@@ -247,7 +246,7 @@ class EntryJoiner:
         """See `LogStatus`."""
         return self._position, len(self._chunks)
 
-    def joined(self, pieces: Iterable[EntryPiece]) -> Iterator[Entry]:
+    def joined(self, pieces: Iterable[EntryPiece]) -> Iterator[LogEntry]:
         """Yield the entries that these pieces complete."""
         for previous, position, committed, at, total, chunk in pieces:
             if not at:
@@ -256,4 +255,4 @@ class EntryJoiner:
                 self._chunks.append(chunk)
                 if at + 1 == total:
                     chunks, self._chunks = self._chunks, []
-                    yield Entry(Position(*previous), self._position, committed, chunks)
+                    yield LogEntry(Position(*previous), self._position, committed, chunks)

@@ -41,7 +41,7 @@ class OwnerLag:
 
 
 @attrs.frozen
-class ReplicaState:
+class LogState:
     """One database at one node.
 
     Attributes:

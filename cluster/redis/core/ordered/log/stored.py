@@ -12,7 +12,7 @@ from typing import Final
 import msgpack
 
 from cluster.redis.core.ordered.changes import UncommittedChanges, apply_unpacked
-from cluster.redis.core.ordered.log.entries import START, Entry, Image, Position
+from cluster.redis.core.ordered.log.entries import START, Image, LogEntry, Position
 from cluster.redis.core.ordered.rows import Rows
 from cluster.redis.core.ordered.table import RowTable
 
@@ -37,7 +37,7 @@ class StoredLog:
     """
 
     def __init__(self) -> None:
-        self._entries: Final = deque[Entry]()
+        self._entries: Final = deque[LogEntry]()
         self.install(Image(0, START, RowTable()))
 
     def install(self, image: Image) -> None:
@@ -60,12 +60,12 @@ class StoredLog:
             return self._entries[-behind].previous == position
         return position == self.last
 
-    def entries_after(self, position: Position) -> Iterator[Entry]:
+    def entries_after(self, position: Position) -> Iterator[LogEntry]:
         """Return the entries after a position for which `has` is true."""
         count = self.last.index - position.index
         return reversed([*islice(reversed(self._entries), count)])
 
-    def accept(self, entry: Entry) -> bool:
+    def accept(self, entry: LogEntry) -> bool:
         """Append an entry if it follows one of this log, in place of any uncommitted others.
 
         Returns whether the log has changed.

@@ -23,7 +23,7 @@ from cluster.redis.core.ordered.log.entries import START, Image
 from cluster.redis.core.ordered.migration.old_pages import OldRowReader, PageId, old_head_of
 from cluster.redis.core.ordered.migration.page_store import PageStore
 from cluster.redis.core.ordered.packing import UnpackError
-from cluster.redis.core.ordered.replicating.replica import Replica
+from cluster.redis.core.ordered.replicating.replica import LogReplica
 from cluster.redis.core.ordered.replicating.takeover import DAMAGE_ROW, Candidate
 from cluster.redis.core.ordered.runtime.flows import Flow
 from cluster.redis.core.ordered.runtime.host import OrderedHost
@@ -60,7 +60,7 @@ class Conversion:
     """
 
     def __init__(
-        self, scheduler: FlowScheduler, host: OrderedHost, replica: Replica, candidate: Candidate
+        self, scheduler: FlowScheduler, host: OrderedHost, replica: LogReplica, candidate: Candidate
     ) -> None:
         self._scheduler: Final = scheduler
         self._host: Final = host

@@ -10,7 +10,7 @@ from typing import Final
 import attrs
 
 from cluster.core.types import NodeId
-from cluster.redis.core.ordered.log.entries import START, Entry, Image, Position
+from cluster.redis.core.ordered.log.entries import START, Image, LogEntry, Position
 from cluster.redis.core.ordered.log.messages import (
     EntryJoiner,
     LogAppend,
@@ -46,11 +46,11 @@ class _IncomingCopy:
     """The parts of an image that have arrived."""
 
     table: RowTable = attrs.Factory(RowTable)
-    entries: list[Entry] = attrs.Factory(list)
+    entries: list[LogEntry] = attrs.Factory(list)
     joiner: EntryJoiner = attrs.Factory(EntryJoiner)
 
 
-class Replica:
+class LogReplica:
     """See the module.
 
     Attributes:
@@ -156,7 +156,7 @@ class Replica:
         self.members = members
         self.is_confirmed, self._up_to_date_in = True, epoch
 
-    def accept(self, entry: Entry) -> None:
+    def accept(self, entry: LogEntry) -> None:
         """Add an entry to the log if it fits there, and save it."""
         if self.log.accept(entry) and self._disk:
             self.accepted_at, self._accepted_in = self._host.clock(), self._number

@@ -32,7 +32,7 @@ import attrs
 
 from cluster.core.types import NodeId, Stamp
 from cluster.redis.core.ordered.changes import NO_CHANGE
-from cluster.redis.core.ordered.log.entries import Entry, Position
+from cluster.redis.core.ordered.log.entries import LogEntry, Position
 from cluster.redis.core.ordered.log.messages import (
     EntryPiece,
     LogAppend,
@@ -52,7 +52,7 @@ from cluster.redis.core.ordered.replicating.follower import (
     Follower,
     OutgoingCopy,
 )
-from cluster.redis.core.ordered.replicating.replica import Replica
+from cluster.redis.core.ordered.replicating.replica import LogReplica
 from cluster.redis.core.ordered.replicating.ways import send_by, ways_to
 from cluster.redis.core.ordered.runtime.flows import Flow
 from cluster.redis.core.ordered.runtime.host import OrderedHost
@@ -93,7 +93,7 @@ class Replication:
         self,
         scheduler: FlowScheduler,
         host: OrderedHost,
-        replica: Replica,
+        replica: LogReplica,
         stamp: Stamp,
         registration: Registration,
     ) -> None:
@@ -162,7 +162,7 @@ class Replication:
         log = self._log
         self.raise_if_replaced()
         position = Position(self.term, log.last.index + 1)
-        entry = Entry(log.last, position, log.committed, chunks or [NO_CHANGE])
+        entry = LogEntry(log.last, position, log.committed, chunks or [NO_CHANGE])
         self._replica.accept(entry)
         size_bytes = entry.size_bytes
         if is_large := size_bytes > self._host.limits.part_bytes:
@@ -198,6 +198,7 @@ class Replication:
     ) -> Flow[None]:
         """Get an answer from all members, or name others. With a size, they save the last entry."""
         members, began = self.registration.members, self._host.clock()
+        self._host.counts.rounds += 1
         self._give_up_at = began + self._host.limits.timeout_s + size_bytes / DISK_BYTES_S
         late_at, switch_at = began + LAG_S, inf
         self._rounds += 1

@@ -20,7 +20,7 @@ from cluster.redis.core.ordered.log.messages import AskToLead, LogSurvey, LogSur
 from cluster.redis.core.ordered.log.owners import has_majority
 from cluster.redis.core.ordered.log.register import HAS_PAGES, Registration
 from cluster.redis.core.ordered.log.reports import LogEvent
-from cluster.redis.core.ordered.replicating.replica import Replica
+from cluster.redis.core.ordered.replicating.replica import LogReplica
 from cluster.redis.core.ordered.replicating.replication import Replication
 from cluster.redis.core.ordered.replicating.ways import send_by, ways_to
 from cluster.redis.core.ordered.runtime.flows import Flow
@@ -64,7 +64,7 @@ class CandidateSearch:
         scheduler: FlowScheduler,
         host: OrderedHost,
         database: int,
-        replica_of: Callable[[int], Replica],
+        replica_of: Callable[[int], LogReplica],
     ) -> None:
         self._scheduler: Final = scheduler
         self._host: Final = host
@@ -163,7 +163,7 @@ def _intact(registration: Registration, answers: Mapping[NodeId, LogSurveyed]) -
 def take_over(
     scheduler: FlowScheduler,
     host: OrderedHost,
-    replica: Replica,
+    replica: LogReplica,
     candidate: Candidate,
     first_rows: RowTable,
 ) -> Flow[Replication]:
@@ -192,7 +192,9 @@ def take_over(
     return Replication(scheduler, host, replica, stamp, registration)
 
 
-def _continue_after_loss(host: OrderedHost, replica: Replica, registration: Registration) -> None:
+def _continue_after_loss(
+    host: OrderedHost, replica: LogReplica, registration: Registration
+) -> None:
     if replica.log.origin == registration.origin:
         event = LogEvent.POSSIBLE_LOSS
         text = "no in-sync owner has its rows, so its last commits may be lost"

@@ -12,6 +12,7 @@ class OrderedCounts:
     unknown: int = 0
     overdue: int = 0
     commits: int = 0
+    rounds: int = 0
     takeovers: int = 0
     relayed: int = 0
     repeats: int = 0

@@ -11,7 +11,7 @@ from cluster.core.messages.ordered import OrderedPart
 from cluster.core.types import hash_of
 from cluster.redis.core.ordered.changes import CLEAR
 from cluster.redis.core.ordered.chunking import PartJoiner, parts_of
-from cluster.redis.core.ordered.log.entries import Entry, Position
+from cluster.redis.core.ordered.log.entries import LogEntry, Position
 from cluster.redis.core.ordered.log.messages import MARK, EntryJoiner, LogMessage, pieces_of
 from cluster.redis.core.ordered.packing import UnpackError
 from tests.redis.core.ordered.test_late_batches import INCR, CalmWorld, answers_to
@@ -66,7 +66,7 @@ def test_fields_of_later_releases_are_ignored(parts):
 def test_pieces_that_are_repeated_or_out_of_order_give_only_whole_entries():
     rng, joiner = random.Random(0), EntryJoiner()
     entries = [
-        Entry(Position(1, at), Position(1, at + 1), at, [b"%d%d" % (at, x) for x in range(3)])
+        LogEntry(Position(1, at), Position(1, at + 1), at, [b"%d%d" % (at, x) for x in range(3)])
         for at in range(2)
     ]
     pieces = [*pieces_of(entries)]

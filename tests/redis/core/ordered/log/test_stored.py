@@ -7,7 +7,7 @@ import pytest
 
 from cluster.redis.core.ordered.changes import CLEAR
 from cluster.redis.core.ordered.log import stored
-from cluster.redis.core.ordered.log.entries import START, Entry, Image, Position
+from cluster.redis.core.ordered.log.entries import START, Image, LogEntry, Position
 from cluster.redis.core.ordered.log.stored import ENTRY_MEMORY_BYTES, StoredLog
 from cluster.redis.core.ordered.table import RowTable
 from tests.redis.core.ordered.test_table import SEEDS, check_table, random_changes, with_changes
@@ -22,7 +22,7 @@ def rows_after(entries):
 
 
 def entry_after(previous, term, committed, *chunks):
-    return Entry(previous, Position(term, previous.index + 1), committed, chunks)
+    return LogEntry(previous, Position(term, previous.index + 1), committed, chunks)
 
 
 @pytest.mark.parametrize("seed", SEEDS)

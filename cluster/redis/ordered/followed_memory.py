@@ -1,0 +1,56 @@
+"""Tells the replicator the size of the rows, and remembers how much room it has last reported."""
+
+from math import inf
+from typing import Final
+
+from cluster.redis.core.ordered.runtime.memory import RowMemory
+from cluster.services.messages.replicator import RowRoom, RowsHeld
+from cluster.services.node_context import NodeContext
+
+FRESH_S: Final = 0.1
+"""How long a report is used without asking again, while the databases are in use."""
+LOST_S: Final = 1.0
+"""A question that has no answer by then was lost in a crash of the replicator."""
+
+
+class FollowedMemory:
+    """See the module. One question is under way at a time.
+
+    Attributes:
+        view: for the core.
+    """
+
+    def __init__(self, node: NodeContext) -> None:
+        self._node: Final = node
+        self._room = RowRoom()
+        self._size_bytes = self._told_bytes = 0
+        self._due_at = -inf
+        self._is_asking = False
+        self.view: Final = RowMemory(
+            note_use=self._note_use,
+            is_full=lambda: self._room.is_full,
+            is_overrun=lambda: self._room.is_overrun,
+            room_bytes=lambda: self._room.room_bytes,
+            size_of=lambda each: dict(self._room.sizes).get(each),
+            free_bytes=lambda: self._room.free_bytes,
+        )
+
+    def _note_use(self, size_bytes: int) -> None:
+        self._size_bytes = size_bytes
+        if size_bytes != self._told_bytes and not self._is_asking:
+            self._due_at = -inf
+
+    def on_room(self, room: RowRoom) -> None:
+        """Take the replicator's answer."""
+        self._room, self._is_asking = room, False
+        self._due_at = self._node.environment.now() + FRESH_S
+        self._note_use(self._size_bytes)
+
+    def ask_if_due(self, now: float) -> float:
+        """Ask if the size has changed or the report is old. Returns when to call this again."""
+        if self._due_at <= now:
+            self._told_bytes, self._is_asking, self._due_at = self._size_bytes, True, now + LOST_S
+            self._node.refs.replicator.tell_control(RowsHeld(self._size_bytes))
+        # An outdated report must not refuse the first command after a pause.
+        is_short = self._room.is_full or self._room.is_overrun
+        return self._due_at if is_short else inf
