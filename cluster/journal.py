@@ -22,7 +22,7 @@ from cluster.management.exports.unpacking import unpacked
 from cluster.parsing.values import with_home
 from cluster.redis.core.ordered.packing import UnpackError
 from cluster.redis.core.ordered.pieces import KeyPiece, name_of
-from cluster.redis.ordered.files.contents import EntryReader, Kind
+from cluster.redis.ordered.files.contents import EntryReader, FrameKind
 from cluster.redis.ordered.files.reading import first_head
 from cluster.services.journal.contents import head_of, states_of
 from cluster.services.journal.paged_file import PagedFile
@@ -116,9 +116,9 @@ def described_log(segment: Stored, *, keys: bool) -> Iterator[str]:
         end, kind = found.end, int.from_bytes(found.content[:1])
         counts[kind] += 1
         with suppress(UnpackError):  # the entry's first chunks were in the damaged part
-            if keys and kind == Kind.CHUNK and (entry := reader.add(found.content)):
+            if keys and kind == FrameKind.CHUNK and (entry := reader.add(found.content)):
                 yield "term {}, commit {}: {} bytes".format(*entry.position, entry.size_bytes)
-    image = "a complete" if counts[Kind.END] else "an incomplete"
+    image = "a complete" if counts[FrameKind.END] else "an incomplete"
     rest = unreadable_after(segment, end)
     yield f"{counts.total()} frames, {image} image, {rest} unreadable bytes at the end"
 

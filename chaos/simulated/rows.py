@@ -11,7 +11,7 @@ from chaos.world.base import HeldRows
 from cluster.core.reserved_keys import DATABASES
 from cluster.redis.core.ordered.changes import apply_chunk
 from cluster.redis.core.ordered.commands import layout
-from cluster.redis.core.ordered.leading.term import Term
+from cluster.redis.core.ordered.leading.term import LeaderTerm
 from cluster.redis.core.ordered.log.owners import owners_in
 from cluster.redis.core.ordered.log.stored import StoredLog
 from cluster.redis.ordered.actor import OrderedActor
@@ -89,7 +89,7 @@ def led_databases(lives: list[Life]) -> list[int]:
     return [each for each in DATABASES if any(_term_of(life, each) for life in lives)]
 
 
-def _term_of(life: Life, database: int) -> Term | None:
+def _term_of(life: Life, database: int) -> LeaderTerm | None:
     """Return the node's current term as the leader of a database, or None if it does not lead."""
     actor = behaviour_of(life, "ordered", OrderedActor)
     sender = None if actor is None else actor._used.get(database)  # noqa: SLF001

@@ -1,6 +1,6 @@
 """The messages and inboxes of this wing's two actors: `ordered`, and the Redis port `resp`."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from math import inf
 from typing import TypeAlias, cast
 
@@ -204,9 +204,9 @@ class TakeEvents(Request[CommitsWithEvents]):
 
 @attrs.frozen
 class LogDiskNews:
-    """From the writer of a log to its own actor, which calls `deliver` to get the report."""
+    """From the writer of a log to its own actor, which then fetches the report."""
 
-    deliver: Callable[[], None]
+    database: int
 
 
 ToOrdered: TypeAlias = (

@@ -160,6 +160,9 @@ class LogFiles(Protocol):
     ) -> LogDisk:
         """See `OpenLogDisk`."""
 
+    def deliver(self, news: LogDiskNews) -> None:
+        """Let the disk of a database make its report."""
+
     async def finish(self) -> None:
         """Save what is still queued."""
 
@@ -402,7 +405,8 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             case OrderedHeard():
                 self._on_heard(ctx, message)
             case LogDiskNews():
-                message.deliver()
+                assert self._files is not None, "only they send it"
+                self._files.deliver(message)
             case RowRoom():
                 self._memory.on_room(message)
             case _Due():

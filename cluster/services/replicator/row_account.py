@@ -8,6 +8,9 @@ from cluster.core.replicator.own_replicas import OwnReplicas
 from cluster.core.storage.memory.sizing import MachineMemory, records_within
 from cluster.services.messages.replicator import RowRoom, RowsHeld
 
+MEASURE_BYTES: Final = 1 << 20
+"""While the rows change, the free memory is measured once per so many bytes."""
+
 
 class RowAccount:
     """Answers `RowsHeld`."""
@@ -24,12 +27,18 @@ class RowAccount:
         self._ordered: Final = ordered
         self._machine: Final = machine
         self._was_full = False
+        self._free_bytes, self._measured_at = UNLIMITED_BYTES, -MEASURE_BYTES
 
     def on_held(self, held: RowsHeld) -> None:
         """Set the size of the rows, and say how much room is left."""
         table, limit, machine = self._replicas.table, self._replicas.memory_limit, self._machine
-        table.count_rows(held.size_bytes)
-        free_bytes = UNLIMITED_BYTES if machine is None else max(machine.spare().above_reserve, 0)
+        has_changed = table.count_rows(held.size_bytes)
+        if machine and (
+            not has_changed or abs(held.size_bytes - self._measured_at) >= MEASURE_BYTES
+        ):
+            self._free_bytes = max(machine.spare().above_reserve, 0)
+            self._measured_at = held.size_bytes
+        free_bytes = self._free_bytes
         if limit is None:
             room_bytes = records_within(free_bytes) + table.page_bytes
             is_full = is_overrun = False

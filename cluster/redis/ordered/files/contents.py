@@ -1,6 +1,6 @@
 """The contents of a log's frames. They are stored data, so every later release must read them.
 
-A segment is one **generation** of a log. Each frame has a `Kind` byte, followed by msgpack:
+A segment is one **generation** of a log. Each frame has a `FrameKind` byte, followed by msgpack:
 
     HEAD | the image (LEAVES, then IMAGE_CHUNK) | END
 
@@ -22,7 +22,7 @@ from cluster.redis.core.ordered.packing import UnpackError
 FORMAT: Final = 1
 
 
-class Kind(IntEnum):
+class FrameKind(IntEnum):
     """The first byte of a frame's content."""
 
     HEAD = 1
@@ -35,8 +35,8 @@ class Kind(IntEnum):
     """It has no content, and only records that the frames before it were synced."""
 
 
-SEAL: Final = bytes([Kind.SEAL])
-_KINDS: Final = {kind: bytes([kind]) for kind in Kind}
+SEAL: Final = bytes([FrameKind.SEAL])
+_KINDS: Final = {kind: bytes([kind]) for kind in FrameKind}
 _pack: Final = msgpack.packb
 
 
@@ -68,7 +68,7 @@ class LogHead:
     previous: int
     previous_bytes: int
 
-    def packed(self, kind: Kind) -> bytes:
+    def packed(self, kind: FrameKind) -> bytes:
         """Return the content of a `HEAD` or `END` frame."""
         return _KINDS[kind] + bytes(_pack({"format": FORMAT, **attrs.asdict(self)}))
 
@@ -87,7 +87,7 @@ def head_of(content: bytes) -> LogHead:
     return LogHead(**{each.name: fields[each.name] for each in wanted})
 
 
-def packed_chunk(kind: Kind, entry: LogEntry, number: int) -> bytes:
+def packed_chunk(kind: FrameKind, entry: LogEntry, number: int) -> bytes:
     """Return the frame content for one chunk of an entry, or for an entry that has none."""
     chunks = entry.chunks
     numbers = *entry.previous, entry.position.term, entry.committed, number, len(chunks)
@@ -101,13 +101,13 @@ def image_contents(image: Image, head: LogHead, frame_bytes: int) -> Iterator[by
     for leaf in image.table.packed_leaves():
         leaves.append(leaf)
         if (size_bytes := size_bytes + len(leaf)) >= frame_bytes:
-            yield _KINDS[Kind.LEAVES] + _pack(leaves)
+            yield _KINDS[FrameKind.LEAVES] + _pack(leaves)
             leaves, size_bytes = [], 0
-    yield _KINDS[Kind.LEAVES] + _pack(leaves)
+    yield _KINDS[FrameKind.LEAVES] + _pack(leaves)
     for entry in image.entries:
         for number in range(len(entry.chunks) or 1):
-            yield packed_chunk(Kind.IMAGE_CHUNK, entry, number)
-    yield head.packed(Kind.END)
+            yield packed_chunk(FrameKind.IMAGE_CHUNK, entry, number)
+    yield head.packed(FrameKind.END)
 
 
 def leaves_of(content: bytes) -> list[bytes]:

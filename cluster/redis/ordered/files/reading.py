@@ -23,7 +23,7 @@ from cluster.redis.core.ordered.log.entries import Image, LogEntry, Position
 from cluster.redis.core.ordered.log.stored import StoredLog
 from cluster.redis.core.ordered.packing import UnpackError
 from cluster.redis.core.ordered.table import RowTable
-from cluster.redis.ordered.files.contents import EntryReader, Kind, LogHead, head_of, leaves_of
+from cluster.redis.ordered.files.contents import EntryReader, FrameKind, LogHead, head_of, leaves_of
 
 FRAMES_AT_ONCE: Final = 64
 """Frames that are read before other tasks run."""
@@ -90,7 +90,7 @@ def first_head(data: Stored) -> LogHead | None:
     """Return the head of a segment; None if it is unreadable. Raises `NewerFormatError`."""
     with suppress(NotASegmentError, UnpackError):
         frame = next(frames_after(data, len(START)), None) if check_start(data) else None
-        if isinstance(frame, JournalFrame) and frame.content[:1] == bytes([Kind.HEAD]):
+        if isinstance(frame, JournalFrame) and frame.content[:1] == bytes([FrameKind.HEAD]):
             return head_of(frame.content)
     return None
 
@@ -123,18 +123,18 @@ async def _read_image(segment: LogSegment) -> LogSegment:
     segment.is_damaged = segment.head is None or segment.head.number != segment.number
     reader = EntryReader()
     for count, content in enumerate(segment.contents()):
-        if not count % FRAMES_AT_ONCE or content[0] == Kind.LEAVES:
+        if not count % FRAMES_AT_ONCE or content[0] == FrameKind.LEAVES:
             await trio.lowlevel.checkpoint()
         try:
             match content[0]:
-                case Kind.CHUNK:
+                case FrameKind.CHUNK:
                     segment.has_entries = True
-                case Kind.LEAVES:
+                case FrameKind.LEAVES:
                     for leaf in leaves_of(content):
                         segment.table.add_leaf(leaf)
-                case Kind.IMAGE_CHUNK:
+                case FrameKind.IMAGE_CHUNK:
                     segment.entries += filter(None, [reader.add(content)])
-                case Kind.END:
+                case FrameKind.END:
                     segment.head, segment.is_complete = segment.head or head_of(content), True
                     segment.lacks_rows = segment.is_damaged
         except UnpackError:
@@ -152,7 +152,7 @@ async def _replay(read: ReadLog) -> None:
         for segment in read.chain:
             reader = EntryReader()
             for count, content in enumerate(segment.contents()):
-                entry = reader.add(content) if content[0] == Kind.CHUNK else None
+                entry = reader.add(content) if content[0] == FrameKind.CHUNK else None
                 if entry is not None and not log.accept(entry):
                     raise UnpackError("an entry does not follow the log")  # noqa: TRY301
                 if not count % FRAMES_AT_ONCE:

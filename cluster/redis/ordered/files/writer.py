@@ -27,7 +27,13 @@ from cluster.core.reserved_keys import database_label
 from cluster.redis.core.ordered.log.entries import Image, LogEntry, Position
 from cluster.redis.core.ordered.log.stored import ENTRY_MEMORY_BYTES, StoredLog
 from cluster.redis.messages import LogDiskNews
-from cluster.redis.ordered.files.contents import SEAL, Kind, LogHead, image_contents, packed_chunk
+from cluster.redis.ordered.files.contents import (
+    SEAL,
+    FrameKind,
+    LogHead,
+    image_contents,
+    packed_chunk,
+)
 from cluster.redis.ordered.files.series import LogSeries
 from cluster.services.journal.appender import Append
 from cluster.services.journal.journal import AGAIN, DiskCounters
@@ -85,7 +91,7 @@ class _Generation:
         contents, entries = list[bytes](), self.entries
         while entries and bytes_max > 0:
             entry = entries[0]
-            contents.append(packed_chunk(Kind.CHUNK, entry, self.chunks_taken))
+            contents.append(packed_chunk(FrameKind.CHUNK, entry, self.chunks_taken))
             bytes_max -= len(contents[-1])
             self.chunks_taken += 1
             if self.chunks_taken >= len(entry.chunks):
@@ -120,7 +126,7 @@ class LogWriter:
         self._cluster: Final = cluster
         self._series: Final = series
         self._on_report: Final = report
-        self._news: Final = LogDiskNews(self._deliver)
+        self._news: Final = LogDiskNews(series.database)
         self._unreported: Position | None = None
         self._told: OtherSeries | None = None
         self._limits: Final = limits
@@ -200,7 +206,8 @@ class LogWriter:
             self._told = state
             journal.tell_control(SeriesChanged(self._series.database, state))
 
-    def _deliver(self) -> None:
+    def deliver(self) -> None:
+        """Make the report that `LogDiskNews` has announced."""
         position, self._unreported = self._unreported, None
         self._on_report(position)
 
@@ -306,7 +313,7 @@ class LogWriter:
             previous=previous,
             previous_bytes=series.sizes[previous] if generation.continues else 0,
         )
-        content = START + framed(head.packed(Kind.HEAD), synced=0)
+        content = START + framed(head.packed(FrameKind.HEAD), synced=0)
         series.sizes[number], self._image_due_at = len(content), 0.0
         yield partial(series.files.create, number, content)
         if generation.continues:
@@ -339,7 +346,7 @@ class LogWriter:
         self._counters.written.value += len(data)
         series.sizes[number] = at + len(data)
         self._is_sealed = contents[0] is SEAL
-        has_news = contents[0][0] == Kind.CHUNK
+        has_news = contents[0][0] == FrameKind.CHUNK
         if had_image := generation.contents is not None:
             has_news |= self._note_progress(generation, contents)
         if generation is not self._current:
@@ -362,14 +369,14 @@ class LogWriter:
     def _note_progress(self, generation: _Generation, contents: list[bytes]) -> bool:
         """Handle an append to a segment whose image was incomplete. Returns whether it is now."""
         series = self._series
-        if contents[-1][0] == Kind.END:
+        if contents[-1][0] == FrameKind.END:
             generation.contents = None
             series.note_complete(generation.origin)
             self._ctx.start_task(self._beside_writes, series.remove_unused, name="log removal")
             self._leads_up |= generation is self._current
             self._note_success()
             return True
-        if generation.continues and contents[0][0] == Kind.CHUNK:
+        if generation.continues and contents[0][0] == FrameKind.CHUNK:
             series.chain += {series.writing} - {*series.chain}
         if generation.continues and self._image_due_at == math.inf:
             self._image_due_at = self._ctx.now() + PAUSE_S
@@ -423,7 +430,7 @@ class LogWriters:
         self._node: Final = node
         self._cluster: Final = cluster
         self._series: Final = series
-        self._writers: Final = list[LogWriter]()
+        self._writers: Final = dict[int, LogWriter]()
 
     def open(
         self,
@@ -437,11 +444,16 @@ class LogWriters:
         is_small = self._node.environment.buggify("ordered_small_pages", 1.0)
         limits = SMALL_LIMITS if is_small else WriterLimits()
         writer = LogWriter(ctx, self._node, self._cluster, self._series[database], report, limits)
-        self._writers.append(writer)
+        self._writers[database] = writer
         return writer
+
+    def deliver(self, news: LogDiskNews) -> None:
+        """Let a writer report. The news may be from an earlier incarnation."""
+        if writer := self._writers.get(news.database):
+            writer.deliver()
 
     async def finish(self) -> None:
         """Save what is still queued, unless the disk is too slow."""
         with trio.move_on_after(FINISH_S):
-            for writer in self._writers:
+            for writer in self._writers.values():
                 await writer.finish()

@@ -81,17 +81,17 @@ class Owner:
             yield self
             nursery.cancel_scope.cancel()
 
-    def _hand_over(self, news, **_):
+    def _hand_over(self, _news, **_):
         """Like an actor, which is sometimes busy."""
 
         async def later():
             await trio.sleep(0.002)
-            news.deliver()
+            self.writer.deliver()
 
         if self.rng.random() < 0.2:
             self.tasks.start_soon(later)
         else:
-            news.deliver()
+            self.writer.deliver()
 
     def _on_report(self, position):
         if position is None:

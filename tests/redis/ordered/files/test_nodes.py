@@ -7,6 +7,7 @@ import pytest
 import trio
 
 from actors.testing import virtual
+from cluster.redis.ordered.files.writer import CHECK_S
 from cluster.services.journal import journal
 from cluster.services.journal.files import Directory
 from cluster.services.journal.memory_files import MemoryFiles
@@ -73,6 +74,7 @@ async def test_the_status_and_the_exit_include_the_logs():
 
     async with memory_cluster(1, data_dir="disk") as cluster:
         await call(cluster, ["set", "key", bytes(100_000)])
+        await trio.sleep(CHECK_S)
         async with cluster.client() as cache:
             assert (await cache.control("status"))["disk"]["bytes"] > 100_000
             files = cluster.disks["n1"].series(SERIES)

@@ -6,7 +6,7 @@ import trio
 from actors.testing import virtual
 from cluster.core.messages.operations import AtomicKind, FailureCode
 from cluster.redis.core.ordered.leading.execution import Executor
-from cluster.redis.core.ordered.leading.term import Term
+from cluster.redis.core.ordered.leading.term import LeaderTerm
 from cluster.redis.core.ordered.replicating.replication import Replication
 from cluster.redis.core.ordered.runtime.limits import OrderedLimits
 from cluster.redis.core.ordered.storing import (
@@ -110,7 +110,7 @@ async def test_a_large_answer_is_not_asked_for_again_while_it_arrives():
 @virtual()
 async def test_a_command_that_holds_up_each_leader_for_seconds_gets_through(monkeypatch):
     async with ordered() as (cluster, connect):
-        run = Term._run
+        run = LeaderTerm._run
 
         def slowly(self, node, transaction):
             if transaction.commands[0][0] == b"APPEND":
@@ -128,7 +128,7 @@ async def test_a_command_that_holds_up_each_leader_for_seconds_gets_through(monk
         link, numbers = await connect("n1"), []
         for node in cluster.names:  # the first batch of a node is empty, which takes a round
             await say(await connect(node), "GET n")
-        monkeypatch.setattr(Term, "_run", slowly)
+        monkeypatch.setattr(LeaderTerm, "_run", slowly)
         async with trio.open_nursery() as held:
             for node in ("n2", "n3"):
                 held.start_soon(count_on, await connect(node), trio.current_time() + 7, numbers)

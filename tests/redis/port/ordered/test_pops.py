@@ -7,7 +7,7 @@ from actors.testing import virtual
 from chaos.clients.redis.link import ErrorReply
 from chaos.simulated.watch import behaviour_of
 from cluster.errors import ConnectionLost
-from cluster.redis.core.ordered.leading.term import Term
+from cluster.redis.core.ordered.leading.term import LeaderTerm
 from cluster.redis.ordered.actor import OrderedActor
 from cluster.redis.port.ordered import OrderedAccess
 from tests.redis.port.ordered.kit import ask, counted, ordered
@@ -127,11 +127,11 @@ async def test_a_client_that_has_left_gets_no_element(node):
 def delay_commands(monkeypatch, name, seconds):
     """Let leaders wait before each transaction that begins with the command `name`."""
 
-    def slowly(self, node, transaction, run=Term._run):
+    def slowly(self, node, transaction, run=LeaderTerm._run):
         yield from self._scheduler.sleep(seconds if transaction.commands[0][0] == name else 0.0)
         return (yield from run(self, node, transaction))
 
-    monkeypatch.setattr(Term, "_run", slowly)
+    monkeypatch.setattr(LeaderTerm, "_run", slowly)
 
 
 @pytest.mark.slow

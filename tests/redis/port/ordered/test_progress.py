@@ -11,7 +11,7 @@ from chaos.runner.scenario import Scenario, run_simulated
 from cluster.management.control.story import story_body, story_episodes
 from cluster.redis.core.ordered.databases import OrderedDatabases
 from cluster.redis.core.ordered.leading.execution import Executor
-from cluster.redis.core.ordered.leading.term import Term
+from cluster.redis.core.ordered.leading.term import LeaderTerm
 from cluster.redis.core.ordered.transactions import LeaderProbe, WakePops
 from cluster.services.vocabulary import VOCABULARY
 from tests.redis.port.ordered.kit import counted, leaders, ordered
@@ -156,11 +156,11 @@ async def test_a_long_command_lets_others_wait_and_brings_back_no_pop(monkeypatc
     The list stays empty: that push is dropped, and the element that was popped does not return.
     """
 
-    def slowly(self, node, transaction, run=Term._run):
+    def slowly(self, node, transaction, run=LeaderTerm._run):
         yield from self._scheduler.sleep(12.0 if transaction.commands[0][0] == b"APPEND" else 0.0)
         return (yield from run(self, node, transaction))
 
-    monkeypatch.setattr(Term, "_run", slowly)
+    monkeypatch.setattr(LeaderTerm, "_run", slowly)
     async with ordered(resp_redeliver="all") as (cluster, connect):
         await say(await connect("n1"), "RPUSH q a")
         await say(await connect("n3"), "BLPOP q 1")

@@ -17,7 +17,7 @@ from cluster.core.types import NodeId
 from cluster.redis.core.ordered.leading.group_commit import SLOW_COMMIT_S, GroupCommit
 from cluster.redis.core.ordered.leading.queues import DatabaseQueues
 from cluster.redis.core.ordered.leading.shared import SharedLeaderState
-from cluster.redis.core.ordered.leading.term import Term, is_large
+from cluster.redis.core.ordered.leading.term import LeaderTerm, is_large
 from cluster.redis.core.ordered.leading.waiters import STREAM
 from cluster.redis.core.ordered.log.reports import LogEvent
 from cluster.redis.core.ordered.migration.conversion import Conversion
@@ -95,7 +95,7 @@ class DatabaseLeader:
         self._under_way: dict[NodeId, TransactionBatch] = {}
         self._scripts: Final = KeptScripts(host)
         self._group: Final = GroupCommit(scheduler)
-        self._term: Term | None = None
+        self._term: LeaderTerm | None = None
         self._conversion: Conversion | None = None
         """Until the term begins, if an earlier release has stored the database."""
         self._removal: Flow[None] | None = None
@@ -221,7 +221,7 @@ class DatabaseLeader:
             self._term = None
             yield from self._replica.take_back()
 
-    def _begin_term(self) -> Flow[Term]:
+    def _begin_term(self) -> Flow[LeaderTerm]:
         """Take over, commit an empty entry and thereby all earlier ones, and apply them."""
         host, replica = self._host, self._replica
         candidate, rows, began = self._candidate, RowTable(), host.clock()
@@ -249,13 +249,13 @@ class DatabaseLeader:
             self._removal = self._scheduler.start(self._remove_pages())
         host.outbox.log("info", f"this node leads ordered database {self._database}")
         host.record_leading(self._database, True)
-        return Term(self._scheduler, host, self._shared, replica, replication)
+        return LeaderTerm(self._scheduler, host, self._shared, replica, replication)
 
     def _remove_pages(self) -> Flow[None]:
         yield from PageStore(self._scheduler, self._host, self._database).remove_all()
         self._has_removed_pages = True
 
-    def _commit_all(self, term: Term) -> Flow[None]:
+    def _commit_all(self, term: LeaderTerm) -> Flow[None]:
         """Commit whenever batches wait or work is due. Now and then, look for a better leader."""
         replication, commits = term.replication, 0
         while True:
@@ -274,7 +274,7 @@ class DatabaseLeader:
             else:
                 yield due_at
 
-    def _commit_waiting(self, term: Term, *, is_first: bool) -> Flow[None]:
+    def _commit_waiting(self, term: LeaderTerm, *, is_first: bool) -> Flow[None]:
         """Execute the batches that wait, commit them together, and answer them.
 
         `is_first`: no commit of this term came before, so traces show that the batches have waited
@@ -310,7 +310,7 @@ class DatabaseLeader:
             yield from self._group.wait_for_batches(answered, took_s)
 
     def _needs_check(
-        self, term: Term, outcomes: Mapping[NodeId, Sequence[TransactionOutcome]]
+        self, term: LeaderTerm, outcomes: Mapping[NodeId, Sequence[TransactionOutcome]]
     ) -> bool:
         """Whether the batches under way are answered only if this node still leads."""
         if self._scheduler.now >= term.checked_at + UNCHECKED_S:
@@ -351,7 +351,7 @@ class DatabaseLeader:
                 self._scheduler.nudge()
                 yield from self._scheduler.wait_for(lambda: self.has_ended, RESIGN_S)
 
-    def _review(self, term: Term) -> Flow[None]:
+    def _review(self, term: LeaderTerm) -> Flow[None]:
         """Update the members. A successor has to become one, and is then asked to lead."""
         host, replication = self._host, term.replication
         successor, self._successor = self._successor, ""

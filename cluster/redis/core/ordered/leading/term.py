@@ -1,6 +1,6 @@
 """What a leader does between its takeover and its first failed commit: its *term*.
 
-`Term.execute` compares a batch's number with the last one from the same node:
+`LeaderTerm.execute` compares a batch's number with the last one from the same node:
 
 * An equal number is a resend. Writes get their stored answers (`answers`), and reads run again.
 * A lower number is obsolete, and nothing is executed.
@@ -71,7 +71,7 @@ STALL_S: Final = 2.5
 _ANSWERS_GONE: Final = TransactionOutcome(Ending.UNKNOWN, [b"its answers were lost"])
 
 
-class Term:
+class LeaderTerm:
     """The state of a leader that has taken over.
 
     Attributes:

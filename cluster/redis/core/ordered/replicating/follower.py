@@ -24,6 +24,8 @@ PROBE_MAX_S: Final = 0.4
 """The longest pause between two repeats of a request."""
 RELAYS_AFTER_S: Final = 0.15
 """If an answer is so late, the request is also repeated through other nodes."""
+STALLED_S: Final = 1.0
+"""The same for a large request that makes no progress. A relay would overtake it."""
 HEARTBEAT_S: Final = 2.0
 """How often an idle leader asks each owner for its state."""
 DELAY_MAX_S: Final = 0.25
@@ -74,6 +76,7 @@ class Follower:
         copy: the image that it is being sent.
         way: by which its requests go.
         direct_at: when the direct way is tried again, if that is another.
+        progress_at: when a large request to it has last made progress.
         is_imaging: whether an image is being made for it.
         is_transferring: whether the request under way is large.
     """
@@ -91,6 +94,7 @@ class Follower:
     is_imaging: bool = False
     way: NodeId = DIRECT
     direct_at: float = -inf
+    progress_at: float = -inf
     is_transferring: bool = False
 
     def shared_with(self, log: StoredLog) -> Position | None:

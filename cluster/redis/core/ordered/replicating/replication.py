@@ -49,6 +49,7 @@ from cluster.redis.core.ordered.replicating.follower import (
     LAG_S,
     PROBE_MAX_S,
     RELAYS_AFTER_S,
+    STALLED_S,
     Follower,
     OutgoingCopy,
 )
@@ -351,6 +352,7 @@ class Replication:
         """Keep waiting while a large message to an owner makes progress."""
         follower = self.followers.get(node)
         if follower and follower.is_transferring:
+            follower.progress_at = self._scheduler.now
             self._extend(0)
 
     def on_status(self, node: NodeId, status: LogStatus, way: NodeId) -> None:
@@ -447,7 +449,10 @@ class Replication:
         host, node = self._host, follower.node
         pause_max_s = PROBE_MAX_S if node in host.reachable else HEARTBEAT_S
         follower.due_at = self._timers.now + min(max(LAG_S, late_s), pause_max_s)
-        ways = ways_to(host, node) if late_s >= RELAYS_AFTER_S + 2 * follower.delay_s else []
+        is_silent = late_s >= RELAYS_AFTER_S + 2 * follower.delay_s
+        if follower.is_transferring:
+            is_silent = min(late_s, self._timers.now - follower.progress_at) >= STALLED_S
+        ways = ways_to(host, node) if is_silent else []
         self._send_append(follower, self._log.last, (), ways)
 
     def _ask(self, follower: Follower) -> None:
