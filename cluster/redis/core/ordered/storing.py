@@ -43,7 +43,7 @@ class DatabaseStore:
         self._scheduler: Final = scheduler
         self._host: Final = host
         self.database: Final = database
-        self._keys: Final = [register_key(database)]
+        self._keys: Final = (register_key(database),)
 
     def read(self) -> Flow[tuple[Stamp, Registration]]:
         """Read the register and its stamp, which is empty if it does not exist."""

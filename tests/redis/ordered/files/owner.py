@@ -71,6 +71,7 @@ class Owner:
                 ref=SimpleNamespace(hand_over=self._hand_over),
             )
             node = SimpleNamespace(
+                refs=SimpleNamespace(journal=None),
                 node_id="n1",
                 registry=self.registry,
                 log=lambda *line: self.lines.append(line),

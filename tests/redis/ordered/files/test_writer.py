@@ -126,7 +126,7 @@ async def test_only_a_log_of_another_origin_is_kept_and_a_deleted_one_is_gone():
         owner.delete()
         await trio.sleep(1)
         assert [*disk.series(SERIES).aside] == [(2, "old")]
-        assert owner.series._upkeep.quarantined_bytes == await disk.quarantined_bytes()
+        assert owner.series.state("n1").quarantined_bytes == await disk.quarantined_bytes()
         assert await restarted(disk) == EMPTY
     async with owner_on(disk) as owner:
         assert owner.series.chain == [3], "no name of a quarantined file is used again"

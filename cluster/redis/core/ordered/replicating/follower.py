@@ -24,7 +24,7 @@ PROBE_MAX_S: Final = 0.4
 """The longest pause between two repeats of a request."""
 RELAYS_AFTER_S: Final = 0.15
 """If an answer is so late, the request is also repeated through other nodes."""
-STALLED_S: Final = 1.0
+STALLED_S: Final = 0.5
 """The same for a large request that makes no progress. A relay would overtake it."""
 HEARTBEAT_S: Final = 2.0
 """How often an idle leader asks each owner for its state."""
