@@ -78,6 +78,22 @@ async def test_a_repaired_disk_counts_again(role, fault):
         assert members(cluster) == ("n1", member)
 
 
+@pytest.mark.parametrize("command", ["INCR n", "EXISTS n"])
+@virtual()
+async def test_a_leader_is_in_sync_again_after_a_stall_of_its_disk(command):
+    async with ordered(data_dir="disk") as (cluster, connect):
+        link = await connect("n1")
+        await followers(cluster, link)
+        repair = cluster.break_disk("n1", 1.0, 0)
+        await say(link, "INCR n")
+        assert "n1" not in members(cluster)
+        repair()
+        await count_slowly(link, 2, 0.1)
+        for _ in range(replication.RACE_EVERY + 1):
+            await say(link, command)
+        assert "n1" in members(cluster)
+
+
 @pytest.mark.parametrize("fault", DISK_FAULTS)
 @virtual()
 async def test_no_write_is_acknowledged_while_most_disks_are_broken(fault):

@@ -120,6 +120,8 @@ class Replication:
         self._shared = self._rounds = 0
         self._large_bytes = 0
         """The size of the last entry that needed several messages."""
+        self._own_saved, self._save_s = replica.saved, 0.0
+        """The last entry that this node's disk has reported, and how long that took."""
         self._wakes_at = inf
         self._flows: Final = {host.node: self._timers.start(self._keep_times())}
         """That one, and for each other owner the last flow that made its image."""
@@ -203,7 +205,8 @@ class Replication:
         self._give_up_at = began + self._host.limits.timeout_s + size_bytes / DISK_BYTES_S
         late_at, switch_at = began + LAG_S, inf
         self._rounds += 1
-        is_for_all = is_for_all or not self._rounds % RACE_EVERY
+        if not self._rounds % RACE_EVERY:
+            is_for_all, wished = True, wished or self._returning()
         self._urgent = [*self.followers] if is_for_all else members
         for follower in self.followers.values():
             follower.needed = self._number + 1
@@ -300,6 +303,12 @@ class Replication:
         self.registration = registration
         self.raise_if_replaced()
 
+    def _returning(self) -> list[NodeId]:
+        """Return this node if its disk keeps up. As a member, it saves a message in each round."""
+        node, behind = self._host.node, self._log.last.index - self._replica.saved.index
+        is_quick = behind <= 1 and self._save_s < LAG_S and not self._replica.disk_failure
+        return [node] if is_quick and node in self._owners.current else []
+
     def _wished(self) -> list[NodeId]:
         """Return the owners that should become members, because the ring is changing."""
         members, target = self.registration.members, self._owners.target
@@ -387,6 +396,9 @@ class Replication:
 
     def _on_own_change(self) -> None:
         if self._replica.saved == self._log.last:
+            if self._replica.saved != self._own_saved:
+                self._own_saved = self._replica.saved
+                self._save_s = self._scheduler.now - self._replica.accepted_at
             for batch in self.traced:
                 self._host.record_wait(batch, "disk", self._replica.accepted_at)
         self._scheduler.nudge()
