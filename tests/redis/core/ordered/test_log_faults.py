@@ -297,3 +297,14 @@ def test_owners_that_reach_each_other_only_through_another_node_commit_and_take_
     world.sent.clear()
     assert world.call("n4", b"incr", b"a") == 4
     assert not [each for _, _, each in world.sent if isinstance(each, Relayed)]
+
+
+def test_an_idle_leader_that_is_no_owner_hands_over_and_drops_its_rows():
+    world = World(names=("n1", "n2", "n3", "n4"))
+    owners = "n2", "n3", "n4"
+    world.use_owners(hostile.NODES, owners)
+    world.run_for(5)
+    world.use_owners(owners, owners)
+    world.run_for(30)
+    assert not world.logs["n1"][16].origin
+    assert world.call("n1", b"get", b"a") == b"1"

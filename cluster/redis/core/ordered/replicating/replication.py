@@ -324,9 +324,13 @@ class Replication:
         self._are_members_usable = has_majority(owners.current, members) and all(
             each in self._lives and lives.get(each) == self._lives[each] for each in members
         )
-        self._is_steady = self._are_members_usable and has_majority(owners.target, members)
+        is_owner = node in owners.everyone  # otherwise the review looks for a successor
+        self._is_steady = (
+            self._are_members_usable and is_owner and has_majority(owners.target, members)
+        )
         if self._are_members_usable:
-            self.is_review_due = self._wish_at <= self._scheduler.now and bool(self._wished())
+            has_wish = bool(self._wished() or (not is_owner and self.in_step()))
+            self.is_review_due = has_wish and self._wish_at <= self._scheduler.now
         else:
             self.is_review_due = has_majority(owners.current, [node, *self.in_step()])
         self._scheduler.nudge()
