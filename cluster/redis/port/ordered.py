@@ -741,7 +741,7 @@ class OrderedCommands:
             return encoded(error.problem)
         if outcome.ending is Ending.BLOCKED and not self._stream.is_open():
             self._client.is_leaving = True
-            return encoded(_CLOSED)
+            return b"" if self._stream.is_overrun else encoded(_CLOSED)
         if outcome.ending is Ending.BLOCKED and not may_hang_up:
             return encoded(self._refusal(command, words) or _STOPS)
         self._client.is_leaving |= outcome.ending is Ending.BLOCKED

@@ -273,7 +273,12 @@ class PipelineStream:
             seen_bytes = self.held_bytes
             await trio.sleep(LOOK_AGAIN_S)
         self.is_held_up = False
-        return not (self.is_open() or isinstance(self._error, OverrunError))
+        return not (self.is_open() or self.is_overrun)
+
+    @property
+    def is_overrun(self) -> bool:
+        """Whether this node has dropped the client's commands, and is closing the connection."""
+        return isinstance(self._error, OverrunError)
 
     def has_more(self) -> bool:
         """Whether bytes have arrived that nobody has taken yet."""
