@@ -101,7 +101,7 @@ def former_owners_keep_their_rows():
 
 
 def answers_wait_for_no_disk():
-    return patch.object(replica.Replica, "saved", property(lambda self: self.log.last))
+    return patch.object(replica.LogReplica, "saved", property(lambda self: self.log.last))
 
 
 def nobody_is_woken():

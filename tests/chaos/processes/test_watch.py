@@ -20,6 +20,7 @@ from chaos.world.gauges import (
     FRAMES,
     INSIDE_ONLY,
     LIMITS,
+    LOG_ROUNDS,
     PURGED,
     REPAIR_COUNTERS,
     REPAIRED,
@@ -196,6 +197,7 @@ def test_only_what_nodes_send_each_other_counts_as_traffic():
     expected = {
         FRAMES: 15,  # 20 sent to peers, less 5 heartbeats
         REPAIRED: 0.0,
+        LOG_ROUNDS: 0.0,
         COMPARING: 8,
         PURGED: 3,
         **dict.fromkeys(REPAIR_COUNTERS, 7),

@@ -83,12 +83,12 @@ def test_a_batch_may_have_more_scripts_than_a_leader_keeps():
 
 
 def test_a_leader_of_0_4_0_always_gets_the_source(monkeypatch):
-    def answer(*arguments, real=term.Term.answer):
+    def answer(*arguments, real=term.LeaderTerm.answer):
         return attrs.evolve(real(*arguments), keeps_scripts=False)
 
     world = calm()
     sources_sent(world, "n2", A)
-    monkeypatch.setattr(term.Term, "answer", answer)
+    monkeypatch.setattr(term.LeaderTerm, "answer", answer)
     let_n3_lead(world)
     assert [sources_sent(world, "n2", A) for _ in range(3)] == [b"a"] * 3
 

@@ -6,7 +6,7 @@ import trio
 from actors.testing import virtual
 from chaos.clients.redis.link import ErrorReply
 from chaos.simulated.watch import behaviour_of
-from cluster.errors import ConnectionLost
+from cluster.errors import ClusterError, ConnectionLost
 from cluster.redis.core.ordered.leading.term import LeaderTerm
 from cluster.redis.ordered.actor import OrderedActor
 from cluster.redis.port.ordered import OrderedAccess
@@ -368,3 +368,21 @@ async def test_a_pop_wakes_at_once_though_its_leader_was_replaced_while_it_was_i
         assert counted(cluster, "takeovers_total", nodes=["n2"]) == 1
         with trio.fail_after(0.3):
             assert await waiter.receive() == ["q", "a"]
+
+
+@virtual()
+async def test_a_blocked_client_that_the_node_drops_is_not_told_that_it_has_closed():
+    async with ordered(1) as (cluster, connect):
+        link, answers = await connect("n1"), []
+        port = cluster["n1"].node.system.cell("resp").current._behaviour
+
+        async def pop():
+            with pytest.raises(ClusterError):
+                answers.append(await say(link, "BLPOP list 0"))
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(pop)
+            await trio.sleep(0.5)
+            (pipeline,) = port._answering
+            pipeline.overrun()
+        assert not answers
