@@ -37,7 +37,7 @@ class RefusedConnections:
             call = Call("CONNECT", now, now, chain=node.new_id(), outcome="refused", reason=reason)
             record_call(node.trace, self._path, call, now)
         elif self._count == REFUSALS_PER_S + 1:
-            record_decision(node.trace, self._path, Decision.REFUSES_MANY_CONNECTIONS)
+            record_decision(node.trace, self._path, Decision.CONNECTIONS_REFUSED)
 
 
 def quorum_failures(registry: Registry) -> MetricFamily[Counter]:

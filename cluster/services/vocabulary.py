@@ -1,8 +1,8 @@
 """The table of all decisions, problems and waits that a node traces.
 
-A member's name in lowercase is its code. Traces store it and `--json` prints it, so never rename a
-member. Phrases can be reworded freely. Their subject is the node or its actor, and their object the
-peers: n1 "keeps hints for" n3.
+Traces store the codes and `--json` prints them, so never change one. A problem's code is its name
+in lowercase. Phrases can be reworded freely. Their subject is the node or its actor, and their
+object the peers: n1 "keeps hints for" n3.
 """
 
 import enum
@@ -12,113 +12,166 @@ from actors.calls import Cause, Term, Vocabulary
 from cluster.core.storage.record import LOCK_SUFFIX
 
 
-class _Code(enum.Enum):
-    @property
-    def code(self) -> str:
-        """The code in the trace."""
-        return self.name.lower()
+class _NamedCode(enum.Enum):
+    def __init__(self, term: Term) -> None:
+        self.code: Final = self.name.lower()
+        self.term: Final = term
 
 
 def _of_ring(phrase: str) -> Term:
     return Term(f"adopts ring {{}}{phrase}", kind="adopts_ring")
 
 
-class Decision(_Code):
-    """Something that a node did or concluded at one moment."""
+class Decision(enum.Enum):
+    """Something that a node did or concluded at one moment, as its stored code and its term."""
 
-    STARTS = Term("starts")
-    MUST_EXIT = Term("must exit: {}")
+    def __init__(self, code: str, term: Term) -> None:
+        self.code: Final = code
+        self.term: Final = term
+
+    STARTS = "starts", Term("starts")
+    MUST_EXIT = "must_exit", Term("must exit: {}")
     # Links and members
-    CANNOT_REACH = Term("cannot reach")
-    REACHES = Term("reaches", ends=["cannot_reach"])
-    CANNOT_LOOK_UP = Term("cannot look up")
-    FAILS_THE_HANDSHAKE_WITH = Term("fails the handshake with")
-    COMPLETES_THE_HANDSHAKE_WITH = Term(
-        "completes the handshake with", ends=["fails_the_handshake_with"]
+    CANNOT_REACH = "cannot_reach", Term("cannot reach")
+    REACHES = "reaches", Term("reaches", ends=["cannot_reach"])
+    LOOKUP_FAILED = "cannot_look_up", Term("cannot look up")
+    HANDSHAKE_FAILED = "fails_the_handshake_with", Term("fails the handshake with")
+    HANDSHAKE_DONE = (
+        "completes_the_handshake_with",
+        Term("completes the handshake with", ends=["fails_the_handshake_with"]),
     )
-    MEETS_AN_UNFORESEEN_ERROR_IN_DIALLING = Term("meets an unforeseen error in dialling")
-    NEEDS_OTHER_NODES_TO_REACH = Term("needs other nodes to reach")
-    SUSPECTS = Term("suspects")
-    DECLARES_DEAD = Term("declares dead", hides_calls=True)
-    DECLARES_ALIVE = Term(
-        "declares alive", ends=["needs_other_nodes_to_reach", "suspects", "declares_dead"]
+    DIAL_ERROR = (
+        "meets_an_unforeseen_error_in_dialling",
+        Term("meets an unforeseen error in dialling"),
     )
-    NOTES_THE_CLEAN_SHUTDOWN_OF = Term("notes the clean shutdown of")
-    NOTES_AN_UNCLEAN_RESTART_OF = Term("notes an unclean restart of", hides_calls=True)
+    PEER_INDIRECT = "needs_other_nodes_to_reach", Term("needs other nodes to reach")
+    PEER_SUSPECT = "suspects", Term("suspects")
+    PEER_DEAD = "declares_dead", Term("declares dead", hides_calls=True)
+    PEER_ALIVE = (
+        "declares_alive",
+        Term("declares alive", ends=["needs_other_nodes_to_reach", "suspects", "declares_dead"]),
+    )
+    PEER_STOPPED = "notes_the_clean_shutdown_of", Term("notes the clean shutdown of")
+    PEER_RESTARTED = (
+        "notes_an_unclean_restart_of",
+        Term("notes an unclean restart of", hides_calls=True),
+    )
     # Clients
-    REDIRECTS_CLIENTS = Term("redirects clients, as its peers answer late")
-    STOPS_REDIRECTING_CLIENTS = Term("stops redirecting clients", ends=["redirects_clients"])
-    HEARS_THAT_CLIENTS_CANNOT_REACH = Term("hears that clients cannot reach {} from")
+    REDIRECT_STARTED = "redirects_clients", Term("redirects clients, as its peers answer late")
+    REDIRECT_ENDED = (
+        "stops_redirecting_clients",
+        Term("stops redirecting clients", ends=["redirects_clients"]),
+    )
+    CLIENTS_CUT_OFF = (
+        "hears_that_clients_cannot_reach",
+        Term("hears that clients cannot reach {} from"),
+    )
     # Clients also complain briefly about a healthy node that waits for a failed one.
-    HEARS_THAT_CLIENTS_REACH = Term(
-        "hears that clients reach {} again from",
-        ends=["hears_that_clients_cannot_reach"],
-        blip_s=2.0,
+    CLIENTS_BACK = (
+        "hears_that_clients_reach",
+        Term(
+            "hears that clients reach {} again from",
+            ends=["hears_that_clients_cannot_reach"],
+            blip_s=2.0,
+        ),
     )
-    HEARS_OF_FURTHER_CLIENTS_THAT_LOSE_OR_REGAIN = Term(
-        "hears of further clients that lose or regain"
+    MORE_CLIENT_REPORTS = (
+        "hears_of_further_clients_that_lose_or_regain",
+        Term("hears of further clients that lose or regain"),
     )
-    LEAVES_OUT_FAILED_CALLS = Term("leaves out failed calls, as there are too many")
-    REFUSES_MANY_CONNECTIONS = Term("refuses many connections", hides_calls=True)
+    CALLS_OMITTED = (
+        "leaves_out_failed_calls",
+        Term("leaves out failed calls, as there are too many"),
+    )
+    CONNECTIONS_REFUSED = (
+        "refuses_many_connections",
+        Term("refuses many connections", hides_calls=True),
+    )
     # The ring
-    ADOPTS_RING = _of_ring(" of")
-    BEGINS_TO_ADD = _of_ring(", a change that adds")
-    BEGINS_TO_REMOVE = _of_ring(", a change that removes")
-    BEGINS_TO_VOID = _of_ring(", a change that voids the copies of")
-    BEGINS_TO_REINSTATE = _of_ring(", a change that gives copies back to")
-    BEGINS_TO_REWEIGH = _of_ring(", a change that moves copies among")
-    REFUSES_THE_CONFLICTING_RING_OF = Term("refuses the conflicting ring of")
-    NO_LONGER_COUNTS_ON_THE_MEMORY_OR_DISK_OF = Term("no longer counts on the memory or disk of")
-    COUNTS_AGAIN_ON = Term("counts again on")
-    LEADS_DATABASE = Term("leads database {}", is_exclusive=True)
-    STOPS_LEADING_DATABASE = Term("stops leading database {}", is_exclusive=True)
-    COUNTS_AS_IN_SYNC = Term("commits database {} together with")
-    COPIES_DATABASE = Term("copies database {} to")
-    MAY_HAVE_LOST_COMMITS = Term("may have lost the last commits of database {}")
-    HAS_LOST_DATABASE = Term("finds no owner with the rows of database {}")
-    CONVERTS_DATABASE = Term("converts the pages of database {} to a log")
+    RING_ADOPTED = "adopts_ring", _of_ring(" of")
+    RING_ADDS = "begins_to_add", _of_ring(", a change that adds")
+    RING_REMOVES = "begins_to_remove", _of_ring(", a change that removes")
+    RING_VOIDS = "begins_to_void", _of_ring(", a change that voids the copies of")
+    RING_REINSTATES = "begins_to_reinstate", _of_ring(", a change that gives copies back to")
+    RING_REWEIGHS = "begins_to_reweigh", _of_ring(", a change that moves copies among")
+    RING_CONFLICT = "refuses_the_conflicting_ring_of", Term("refuses the conflicting ring of")
+    MEMBER_VOID = (
+        "no_longer_counts_on_the_memory_or_disk_of",
+        Term("no longer counts on the memory or disk of"),
+    )
+    MEMBER_REINSTATED = "counts_again_on", Term("counts again on")
+    LEADS_DATABASE = "leads_database", Term("leads database {}", is_exclusive=True)
+    STOPS_LEADING_DATABASE = (
+        "stops_leading_database",
+        Term("stops leading database {}", is_exclusive=True),
+    )
+    COUNTS_AS_IN_SYNC = "counts_as_in_sync", Term("commits database {} together with")
+    COPIES_DATABASE = "copies_database", Term("copies database {} to")
+    MAY_HAVE_LOST_COMMITS = (
+        "may_have_lost_commits",
+        Term("may have lost the last commits of database {}"),
+    )
+    HAS_LOST_DATABASE = "has_lost_database", Term("finds no owner with the rows of database {}")
+    CONVERTS_DATABASE = "converts_database", Term("converts the pages of database {} to a log")
     # Transfers and recovery
-    BEGINS_TO_PULL_PARTITIONS = Term("begins to pull partitions")
-    REFUSES_TO_PULL_PARTITIONS = Term("refuses to pull partitions (--no-rebalance)")
-    PULLS_RECORDS_FROM = Term("pulls records from")
-    CANNOT_MERGE_PAGES_OF = Term("cannot merge pages of")
-    HAS_ALL_ITS_PARTITIONS = Term("has all its partitions")
-    ACCEPTS_PULLED_PARTITIONS_AS_COMPLETE = Term("accepts pulled partitions as complete")
-    MAY_HAVE_LOST_WRITES_IN_PARTITIONS = Term("may have lost writes in partitions")
-    DROPS_PARTITIONS_THAT_IT_NO_LONGER_OWNS = Term("drops partitions that it no longer owns")
-    GOES_ON_WITHOUT_THE_DISK_OF = Term("goes on without the disk of")
-    SETS_ASIDE_POSSIBLE_STRAY_WRITES = Term("sets aside possible stray writes")
-    PASSES_ON_STRAY_WRITES = Term("passes on stray writes")
-    DISCARDS_COPIES_IN_FAVOUR_OF_THOSE_OF = Term("discards copies in favour of those of")
-    DISCARDS_COPIES_THAT_DO_NOT_FIT_INTO_ITS_MEMORY = Term(
-        "discards copies that do not fit into its memory"
+    PULL_STARTED = "begins_to_pull_partitions", Term("begins to pull partitions")
+    PULL_REFUSED = "refuses_to_pull_partitions", Term("refuses to pull partitions (--no-rebalance)")
+    RECORDS_PULLED = "pulls_records_from", Term("pulls records from")
+    MERGE_FAILED = "cannot_merge_pages_of", Term("cannot merge pages of")
+    PULL_FINISHED = "has_all_its_partitions", Term("has all its partitions")
+    PULL_ACCEPTED = (
+        "accepts_pulled_partitions_as_complete",
+        Term("accepts pulled partitions as complete"),
+    )
+    POSSIBLE_LOSS = "may_have_lost_writes_in_partitions", Term("may have lost writes in partitions")
+    PARTITIONS_DROPPED = (
+        "drops_partitions_that_it_no_longer_owns",
+        Term("drops partitions that it no longer owns"),
+    )
+    DISK_SKIPPED = "goes_on_without_the_disk_of", Term("goes on without the disk of")
+    STRAYS_KEPT = "sets_aside_possible_stray_writes", Term("sets aside possible stray writes")
+    STRAYS_FORWARDED = "passes_on_stray_writes", Term("passes on stray writes")
+    COPIES_SUPERSEDED = (
+        "discards_copies_in_favour_of_those_of",
+        Term("discards copies in favour of those of"),
+    )
+    COPIES_TOO_LARGE = (
+        "discards_copies_that_do_not_fit_into_its_memory",
+        Term("discards copies that do not fit into its memory"),
     )
     # Hints and comparisons
-    ASKS_FOR_A_HINT_FOR = Term("asks for a hint for")
-    GIVES_UP_WRITING_TO = Term("gives up writing to")
-    KEEPS_HINTS_FOR = Term("keeps hints for")
-    PASSES_TO_OTHER_OWNERS_THE_HINTS_FOR = Term("passes to other owners the hints for")
-    REPLAYS_HINTS_TO = Term("replays hints to")
-    FAILS_TO_DELIVER_BATCHES_OF_HINTS_TO = Term("fails to deliver batches of hints to")
-    DROPS_HINTS = Term("drops hints ({})", "for")
-    MARKS_PARTITIONS_TO_COMPARE_WITH = Term("marks partitions to compare with")
-    FINDS_PARTITIONS_EQUAL_TO_THOSE_OF = Term("finds partitions equal to those of")
-    PULLS_NEWER_RECORDS_FROM = Term("pulls newer records from")
-    PUSHES_NEWER_RECORDS_TO = Term("pushes newer records to")
-    ENDS_COMPARISONS_EARLY = Term("ends comparisons early ({}) with")
+    HINT_REQUESTED = "asks_for_a_hint_for", Term("asks for a hint for")
+    WRITE_ABANDONED = "gives_up_writing_to", Term("gives up writing to")
+    HINTS_KEPT = "keeps_hints_for", Term("keeps hints for")
+    HINTS_FORWARDED = (
+        "passes_to_other_owners_the_hints_for",
+        Term("passes to other owners the hints for"),
+    )
+    HINTS_REPLAYED = "replays_hints_to", Term("replays hints to")
+    REPLAY_FAILED = (
+        "fails_to_deliver_batches_of_hints_to",
+        Term("fails to deliver batches of hints to"),
+    )
+    HINTS_DROPPED = "drops_hints", Term("drops hints ({})", "for")
+    SYNC_MARKED = "marks_partitions_to_compare_with", Term("marks partitions to compare with")
+    SYNC_EQUAL = "finds_partitions_equal_to_those_of", Term("finds partitions equal to those of")
+    SYNC_PULLED = "pulls_newer_records_from", Term("pulls newer records from")
+    SYNC_PUSHED = "pushes_newer_records_to", Term("pushes newer records to")
+    SYNC_ABORTED = "ends_comparisons_early", Term("ends comparisons early ({}) with")
     # Memory and disk
-    FINDS_ITS_MEMORY_RUNNING_OUT = Term("finds its memory running out")
-    HOLDS_FEWER_RECORDS = Term("holds fewer records, as its process is too large")
-    EVICTS_RECORDS = Term("evicts records, as its memory is full")
-    REFUSES_WRITES = Term("refuses writes, as its memory is full")
-    FINDS_ITS_DISK_FULL = Term("finds its disk full")
-    FINDS_ITS_DISK_FAILING = Term("finds its disk failing")
-    SAVES_TO_ITS_DISK_AGAIN = Term(
-        "saves to its disk again", ends=["finds_its_disk_failing", "finds_its_disk_full"]
+    MEMORY_LOW = "finds_its_memory_running_out", Term("finds its memory running out")
+    LIMIT_LOWERED = "holds_fewer_records", Term("holds fewer records, as its process is too large")
+    RECORDS_EVICTED = "evicts_records", Term("evicts records, as its memory is full")
+    WRITES_REFUSED = "refuses_writes", Term("refuses writes, as its memory is full")
+    DISK_FULL = "finds_its_disk_full", Term("finds its disk full")
+    DISK_FAILING = "finds_its_disk_failing", Term("finds its disk failing")
+    DISK_RECOVERED = (
+        "saves_to_its_disk_again",
+        Term("saves to its disk again", ends=["finds_its_disk_failing", "finds_its_disk_full"]),
     )
 
 
-class ProblemCode(_Code):
+class ProblemCode(_NamedCode):
     """A condition that a node records again and again while it lasts."""
 
     ACTOR_STUCK = Term("is stuck", hides_calls=True)
@@ -177,7 +230,7 @@ OWN_REQUEST: Final = "internal"
 """Replaces the operation in the end record of a request that the node made for itself."""
 
 VOCABULARY: Final = Vocabulary(
-    {each.code: each.value for each in (*Decision, *ProblemCode)} | _WAITS | _OBJECTIONS,
+    {each.code: each.term for each in (*Decision, *ProblemCode)} | _WAITS | _OBJECTIONS,
     entry_actors=["front_door", "replicator"],
     peer_actors=["peers"],
     requests=["ClientRequest"],
@@ -191,5 +244,5 @@ VOCABULARY: Final = Vocabulary(
     refusals=["unavailable"],
     bulk_deletes=["clear"],
     lock_suffixes=[LOCK_SUFFIX.decode()],
-    omissions=[Decision.LEAVES_OUT_FAILED_CALLS.code],
+    omissions=[Decision.CALLS_OMITTED.code],
 )

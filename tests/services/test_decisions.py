@@ -20,7 +20,7 @@ class Deciding(Behaviour):
         if isinstance(message, SumsDue):
             self.sums.on_due(ctx)
         else:
-            self.sums.add(ctx, Decision.KEEPS_HINTS_FOR, *message)
+            self.sums.add(ctx, Decision.HINTS_KEPT, *message)
 
 
 @pytest.mark.parametrize("seed", range(3))

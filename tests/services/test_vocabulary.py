@@ -27,7 +27,7 @@ def eventful_trace(vocabulary):
     now = 0.0
     trace = TraceLog("n1", prefix=0, clock=lambda: now, vocabulary=vocabulary)
     steps = [Decision.CANNOT_REACH, Decision.REACHES] * 5
-    steps += [Decision.HEARS_THAT_CLIENTS_CANNOT_REACH, Decision.HEARS_THAT_CLIENTS_REACH]
+    steps += [Decision.CLIENTS_CUT_OFF, Decision.CLIENTS_BACK]
     for decision in steps:
         now += 1
         record_decision(trace, "/n1/peers", decision, ["n3"])
@@ -81,12 +81,12 @@ def test_a_decision_ends_only_known_decisions():
 @pytest.mark.parametrize(
     ("phrase", "decision", "subject"),
     [
-        ("adopts ring 7 of", Decision.ADOPTS_RING, "7"),
-        ("evicts records, as its memory is full", Decision.EVICTS_RECORDS, ""),
-        ("hears that clients cannot reach db from", Decision.HEARS_THAT_CLIENTS_CANNOT_REACH, "db"),
-        ("hears that clients reach db again from", Decision.HEARS_THAT_CLIENTS_REACH, "db"),
+        ("adopts ring 7 of", Decision.RING_ADOPTED, "7"),
+        ("evicts records, as its memory is full", Decision.RECORDS_EVICTED, ""),
+        ("hears that clients cannot reach db from", Decision.CLIENTS_CUT_OFF, "db"),
+        ("hears that clients reach db again from", Decision.CLIENTS_BACK, "db"),
         ("leads database 16", Decision.LEADS_DATABASE, "16"),
-        ("leaves out failed calls, as there are too many", Decision.LEAVES_OUT_FAILED_CALLS, ""),
+        ("leaves out failed calls, as there are too many", Decision.CALLS_OMITTED, ""),
     ],
 )
 def test_an_old_phrase_has_the_code_of_today(phrase, decision, subject):

@@ -26,9 +26,7 @@ from cluster.services.vocabulary import VOCABULARY, Decision
 
 LIMIT: Final = 50
 LIMIT_MAX: Final = 100_000
-_ENDS_OF_RUNS: Final = frozenset(
-    {Decision.NOTES_AN_UNCLEAN_RESTART_OF.code, Decision.NOTES_THE_CLEAN_SHUTDOWN_OF.code}
-)
+_ENDS_OF_RUNS: Final = frozenset({Decision.PEER_RESTARTED.code, Decision.PEER_STOPPED.code})
 
 _Moment: TypeAlias = Callable[[float, float], float]
 """Returns a wall-clock time, given the start of the period and the cluster's current time."""

@@ -47,15 +47,13 @@ class CallReports:
         Its times are relative to `arrived_at`, since the report may have been queued for long.
         """
         now = self._node.environment.now()
-        self._sums.add(
-            ctx, Decision.LEAVES_OUT_FAILED_CALLS, "", min(report.left_out, LEFT_OUT_MAX)
-        )
+        self._sums.add(ctx, Decision.CALLS_OMITTED, "", min(report.left_out, LEFT_OUT_MAX))
         if now >= self._second_ends_at:
             self._reports_left = PER_SECOND_MAX
             self._second_ends_at = now + 1.0
         if not self._reports_left:
             self._dropped.value += 1
-            self._sums.add(ctx, Decision.LEAVES_OUT_FAILED_CALLS, "", int(report.outcome != OK))
+            self._sums.add(ctx, Decision.CALLS_OMITTED, "", int(report.outcome != OK))
             return
         self._reports_left -= 1
         sent = min(now, arrived_at)

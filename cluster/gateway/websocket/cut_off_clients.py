@@ -65,11 +65,11 @@ class CutOffClients:
             self._counts[host, peer] += 1
             if self._counts[host, peer] == 1:
                 self._publish_gauge(peer)
-                self._record(ctx, Decision.HEARS_THAT_CLIENTS_CANNOT_REACH, host, peer)
+                self._record(ctx, Decision.CLIENTS_CUT_OFF, host, peer)
         for peer in sorted(before - peers):
             self._count_down(host, peer)
             if not self._counts[host, peer]:
-                self._record(ctx, Decision.HEARS_THAT_CLIENTS_REACH, host, peer)
+                self._record(ctx, Decision.CLIENTS_BACK, host, peer)
 
     def left(self, connection: int) -> None:
         """Forget the client of a connection that has ended."""
@@ -97,4 +97,4 @@ class CutOffClients:
             self._records_left -= 1
             record_decision(self._node.trace, ctx, what, [host], subject=peer)
         else:
-            self._sums.add(ctx, Decision.HEARS_OF_FURTHER_CLIENTS_THAT_LOSE_OR_REGAIN, peer, 1)
+            self._sums.add(ctx, Decision.MORE_CLIENT_REPORTS, peer, 1)

@@ -343,16 +343,16 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
         add = self._decisions.add
         if result.outcome in {"clean", "settled"}:  # no differences, or they went away
             if running.marked or running.syncs or node in self._in_doubt:
-                add(ctx, Decision.FINDS_PARTITIONS_EQUAL_TO_THOSE_OF, node, len(result.equal))
+                add(ctx, Decision.SYNC_EQUAL, node, len(result.equal))
             self._in_doubt.discard(node)
             return
         self._in_doubt.add(node)
         if (hops := self._node.trace.hops) and (result.pulled or result.pushed):
             hops.lead(NO_SUBJECT, running.session.id, REPAIR, node)
-        add(ctx, Decision.PULLS_NEWER_RECORDS_FROM, node, result.pulled)
-        add(ctx, Decision.PUSHES_NEWER_RECORDS_TO, node, result.pushed)
+        add(ctx, Decision.SYNC_PULLED, node, result.pulled)
+        add(ctx, Decision.SYNC_PUSHED, node, result.pushed)
         if result.outcome != "repaired":
-            add(ctx, Decision.ENDS_COMPARISONS_EARLY, node, amount=1, subject=result.outcome)
+            add(ctx, Decision.SYNC_ABORTED, node, amount=1, subject=result.outcome)
 
     def _on_compared(self, ctx: _Context, heard: DigestHeard) -> None:
         """Handle a peer's report of the partitions that its session found equal."""
@@ -467,7 +467,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
             self._schedule.mark(node, wanted, ctx.now())
             added = self._schedule.marks - before
             self._metrics.marked.value += added
-            self._decisions.add(ctx, Decision.MARKS_PARTITIONS_TO_COMPARE_WITH, node, added)
+            self._decisions.add(ctx, Decision.SYNC_MARKED, node, added)
 
     # ------------------------------------------------------------------ forced comparisons
 

@@ -50,8 +50,8 @@ _DEGRADED_INTERVALS: Final = 2
 _DEGRADED: Final = "most peers answer this node late or not at all: clients prefer other nodes"
 _NOT_DEGRADED: Final = "peers answer this node in time again"
 _HEALTH_DECISIONS: Final = {
-    True: Decision.REDIRECTS_CLIENTS,
-    False: Decision.STOPS_REDIRECTING_CLIENTS,
+    True: Decision.REDIRECT_STARTED,
+    False: Decision.REDIRECT_ENDED,
 }
 
 _LEVELS: Final = {ObservedState.ALIVE: "info", ObservedState.LEFT: "info"}
@@ -64,11 +64,11 @@ _TEXTS: Final = {
     ObservedState.LEFT: "has left: it was shut down cleanly",
 }
 _DECISIONS: Final = {
-    ObservedState.ALIVE: Decision.DECLARES_ALIVE,
-    ObservedState.UNREACHABLE: Decision.NEEDS_OTHER_NODES_TO_REACH,
-    ObservedState.SUSPECT: Decision.SUSPECTS,
-    ObservedState.DEAD: Decision.DECLARES_DEAD,
-    ObservedState.LEFT: Decision.NOTES_THE_CLEAN_SHUTDOWN_OF,
+    ObservedState.ALIVE: Decision.PEER_ALIVE,
+    ObservedState.UNREACHABLE: Decision.PEER_INDIRECT,
+    ObservedState.SUSPECT: Decision.PEER_SUSPECT,
+    ObservedState.DEAD: Decision.PEER_DEAD,
+    ObservedState.LEFT: Decision.PEER_STOPPED,
 }
 
 
@@ -274,7 +274,7 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
             and _has_crashed(before, verdict)
         ):
             self._metrics.crashes.add(node)
-            record_decision(self._node.trace, ctx, Decision.NOTES_AN_UNCLEAN_RESTART_OF, [node])
+            record_decision(self._node.trace, ctx, Decision.PEER_RESTARTED, [node])
         if state is ObservedState.UNREACHABLE:
             self._unannounced.add(node)
         elif before is not None or state is not ObservedState.ALIVE:  # `peers` logs a new member

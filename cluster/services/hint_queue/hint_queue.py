@@ -235,15 +235,15 @@ class HintQueue(Behaviour[HintQueueMessage]):
         self._metrics.count(output.counts)
         add = self._decisions.add
         for node, count in output.counts.queued.items():
-            add(ctx, Decision.KEEPS_HINTS_FOR, node, count)
+            add(ctx, Decision.HINTS_KEPT, node, count)
         for _, node, keys in output.handed_over:
-            add(ctx, Decision.PASSES_TO_OTHER_OWNERS_THE_HINTS_FOR, node, len(keys))
+            add(ctx, Decision.HINTS_FORWARDED, node, len(keys))
         for node, count in output.counts.replayed.items():
-            add(ctx, Decision.REPLAYS_HINTS_TO, node, count)
+            add(ctx, Decision.HINTS_REPLAYED, node, count)
         for node, count in output.counts.failed.items():
-            add(ctx, Decision.FAILS_TO_DELIVER_BATCHES_OF_HINTS_TO, node, count)
+            add(ctx, Decision.REPLAY_FAILED, node, count)
         for (node, reason), count in output.counts.dropped_for.items():
-            add(ctx, Decision.DROPS_HINTS, node, count, subject=reason)
+            add(ctx, Decision.HINTS_DROPPED, node, count, subject=reason)
 
     def _send_marks(self, output: HintOutput) -> None:
         """Ask anti-entropy to compare the partitions whose hints were dropped."""

@@ -569,9 +569,7 @@ class Journal(Behaviour[ToJournal]):
         self._failed_at = ctx.now()
         self._remedy = disk_remedy(error.errno, self._node.node_id)
         text = f"--data-dir: {reason}: {self._remedy}; the running node then saves all changes"
-        decision = (
-            Decision.FINDS_ITS_DISK_FULL if self._is_full else Decision.FINDS_ITS_DISK_FAILING
-        )
+        decision = Decision.DISK_FULL if self._is_full else Decision.DISK_FAILING
         if self._failures == 1:
             self._node.announce(ctx, "error", text, StoryEntry(decision), kind="journal")
         else:
@@ -581,5 +579,5 @@ class Journal(Behaviour[ToJournal]):
         if self._failures:
             self._failures, self._is_full = 0, False
             text = "--data-dir: the disk works again, and everything is saved"
-            decision = StoryEntry(Decision.SAVES_TO_ITS_DISK_AGAIN)
+            decision = StoryEntry(Decision.DISK_RECOVERED)
             self._node.announce(ctx, "info", text, decision, kind="journal")

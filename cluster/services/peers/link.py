@@ -404,7 +404,7 @@ class Link(Behaviour[LinkMessage]):
         self._backoffs.clear()
         text = f"{self._address} answers, and accepts this node"
         if self._is_refusal_told:
-            self._announce(ctx, "info", text, Decision.COMPLETES_THE_HANDSHAKE_WITH)
+            self._announce(ctx, "info", text, Decision.HANDSHAKE_DONE)
         elif self._is_failure_logged:
             self._options.node.log("info", text, peer=self._address)
         self._reason = ""
@@ -476,7 +476,7 @@ class Link(Behaviour[LinkMessage]):
         reason = f"cannot connect to {self._address}: {type(error).__name__}: {error}"
         if not self._is_failure_logged:
             self._is_failure_logged = True
-            self._announce(ctx, "error", reason, Decision.MEETS_AN_UNFORESEEN_ERROR_IN_DIALLING)
+            self._announce(ctx, "error", reason, Decision.DIAL_ERROR)
         return reason
 
     def _on_duplicate_id(self, error: DuplicateNodeIdError) -> None:
@@ -509,7 +509,7 @@ class Link(Behaviour[LinkMessage]):
             self._tell_peers(LinkFails(self._address, reason, cause))
         if cause.is_refusal and not self._is_refusal_told:
             self._is_failure_logged = self._is_refusal_told = True
-            self._announce(ctx, "warning", reason, Decision.FAILS_THE_HANDSHAKE_WITH)
+            self._announce(ctx, "warning", reason, Decision.HANDSHAKE_FAILED)
         elif not self._is_failure_logged and ctx.now() - self._failing_since >= TELL_AFTER_S:
             self._is_failure_logged = True
             text = f"no node answers at {self._address}: {reason}; this node keeps trying"

@@ -137,7 +137,7 @@ class SeedPoller(Behaviour[SeedPollerMessage]):
             return
         self._is_failing = True
         self._node.announce(
-            ctx, "warning", text, StoryEntry(Decision.CANNOT_LOOK_UP, [name]), kind="seed"
+            ctx, "warning", text, StoryEntry(Decision.LOOKUP_FAILED, [name]), kind="seed"
         )
 
 

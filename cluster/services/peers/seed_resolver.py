@@ -99,5 +99,5 @@ class SeedResolver(Behaviour[SeedResolverMessage]):
             return
         self._failing.add(name)
         self._node.announce(
-            ctx, "warning", text, StoryEntry(Decision.CANNOT_LOOK_UP, [name]), kind="seed"
+            ctx, "warning", text, StoryEntry(Decision.LOOKUP_FAILED, [name]), kind="seed"
         )

@@ -207,9 +207,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
             self._total = self._pulls.unpulled_count
             self._began_at = ctx.now()
             self._keys_before = self._pulls.counters.keys
-            record_decision(
-                self._node.trace, ctx, Decision.BEGINS_TO_PULL_PARTITIONS, amount=self._total
-            )
+            record_decision(self._node.trace, ctx, Decision.PULL_STARTED, amount=self._total)
         self._submit_for_verdict(ctx, without_sources)  # there is no owner to pull these from
 
     def _warn_of_refused_moves(self, ctx: _Context, count: int) -> None:
@@ -217,7 +215,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
             f"{count} partitions should move here, but --no-rebalance is "
             "set: the ring change waits until this node is restarted without it"
         )
-        decision = StoryEntry(Decision.REFUSES_TO_PULL_PARTITIONS, amount=count)
+        decision = StoryEntry(Decision.PULL_REFUSED, amount=count)
         self._node.announce(ctx, "warning", text, decision, kind="ring")
 
     def _submit_for_verdict(self, ctx: _Context, pulled: Sequence[Pulled]) -> None:
@@ -256,9 +254,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
         keys = self._pulls.counters.keys - self._keys_before
         text = f"{self._total} partitions are complete after {took_s:.3f} s; {keys} records pulled"
         self._decisions.flush(ctx)
-        self._node.announce(
-            ctx, "info", text, StoryEntry(Decision.HAS_ALL_ITS_PARTITIONS), kind="warm"
-        )
+        self._node.announce(ctx, "info", text, StoryEntry(Decision.PULL_FINISHED), kind="warm")
         if self._node.spans is not None:
             attributes = {"hypercache.partitions": self._total, "hypercache.records": keys}
             self._node.spans.work("Rebalance", self._began_at, ctx.now(), attributes)
@@ -311,7 +307,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
         page = self._pulls.on_reply(message.sender, message.reply, ctx.now())
         if page is None:
             return
-        self._decisions.add(ctx, Decision.PULLS_RECORDS_FROM, message.sender, len(page.keys))
+        self._decisions.add(ctx, Decision.RECORDS_PULLED, message.sender, len(page.keys))
         token = self._node.new_id()
         self._merging[token] = message.sender
         merge = MergePage(
@@ -342,7 +338,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
             if repeats is not None:
                 text = f"a page of {node} could not be merged: {message.reason}{repeats}"
                 self._node.log("warning", text, peer=node)
-            self._decisions.add(ctx, Decision.CANNOT_MERGE_PAGES_OF, node, amount=1)
+            self._decisions.add(ctx, Decision.MERGE_FAILED, node, amount=1)
         self._pulls.learn_roots(message.roots, message.sums)
         pulled = self._pulls.merged(
             node, ctx.now(), ok=not message.reason, load=message.client_load

@@ -129,7 +129,7 @@ class MemoryManager:
         """Record in the story how many writes have been refused since the last call."""
         count = int(self.refusals.value - self.refusals_recorded)
         self.refusals_recorded = self.refusals.value
-        self._decisions.add(ctx, Decision.REFUSES_WRITES, NO_PEER, count)
+        self._decisions.add(ctx, Decision.WRITES_REFUSED, NO_PEER, count)
 
     def arm(self, ctx: Context[EvictionDue]) -> None:
         """Schedule eviction if memory must be freed. Requires an evictor."""
@@ -152,7 +152,7 @@ class MemoryManager:
         assert memory_limit is not None, "an evictor needs a memory limit"
         self._timer.fired()
         count = evictor.step()
-        self._decisions.add(ctx, Decision.EVICTS_RECORDS, NO_PEER, count)
+        self._decisions.add(ctx, Decision.RECORDS_EVICTED, NO_PEER, count)
         if count and not self._has_logged_eviction:
             self._has_logged_eviction = True
             self._node.log(

@@ -128,7 +128,7 @@ class MemoryWatch:
                 f"{spare.limit_bytes // MIB} MiB. At {spare.reserve_bytes // MIB} MiB this node "
                 "refuses writes: delete something, give it more memory, or allow --eviction lfu"
             )
-            self._warn(text, Decision.FINDS_ITS_MEMORY_RUNNING_OUT)
+            self._warn(text, Decision.MEMORY_LOW)
 
     def _charge_overhead(self, limit: MemoryLimit, resident_bytes: int) -> None:
         """Leave less room for records as the process nears its planned memory, and warn once."""
@@ -140,7 +140,7 @@ class MemoryWatch:
                 "--memory-max: it holds fewer records while that lasts. If values have become "
                 "larger, a restart frees the memory of the small ones; this line is logged once"
             )
-            self._warn(text, Decision.HOLDS_FEWER_RECORDS)
+            self._warn(text, Decision.LIMIT_LOWERED)
 
     def _warn(self, text: str, what: Decision) -> None:
         node = self._node

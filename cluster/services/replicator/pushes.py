@@ -24,7 +24,7 @@ from cluster.services.vocabulary import Decision
 def record_missed(node: NodeContext, ctx: Context[Never], output: Effects) -> None:
     """Add the owners that missed a write to that write's trace."""
     has_hints = node.refs.hint_queue is not None
-    what = Decision.ASKS_FOR_A_HINT_FOR if has_hints else Decision.GIVES_UP_WRITING_TO
+    what = Decision.HINT_REQUESTED if has_hints else Decision.WRITE_ABANDONED
     for owner, missed in output.missed.items():
         outcome = story_outcome([owner])
         for chain in missed.chains:

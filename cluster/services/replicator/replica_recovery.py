@@ -226,7 +226,7 @@ class ReplicaRecovery:
                 f"{node} has not started again with the others: a majority of the owners "
                 "continues without it, and it pulls its replicas from them when it returns"
             )
-            decision = StoryEntry(Decision.GOES_ON_WITHOUT_THE_DISK_OF, [node])
+            decision = StoryEntry(Decision.DISK_SKIPPED, [node])
             self._node.announce(ctx, "warning", text, decision, kind="loss", peer=node)
 
     # ------------------------------------------------------------------ the ring
@@ -255,7 +255,7 @@ class ReplicaRecovery:
         if quarantined := len(self.recovery.stray_writes.aside) - quarantined_before:
             self._report_quarantined(ctx, quarantined)
         if dropped := self.recovery.counters.copies_dropped - dropped_before:
-            what = Decision.DROPS_PARTITIONS_THAT_IT_NO_LONGER_OWNS
+            what = Decision.PARTITIONS_DROPPED
             record_decision(self._node.trace, ctx, what, amount=dropped)
         self._view = view
         if view.void:
@@ -275,14 +275,14 @@ class ReplicaRecovery:
             f"{count} records are quarantined: this node may have accepted them while it ran as a "
             "separate cluster, and forwards them only if that is proven"
         )
-        decision = StoryEntry(Decision.SETS_ASIDE_POSSIBLE_STRAY_WRITES, amount=count)
+        decision = StoryEntry(Decision.STRAYS_KEPT, amount=count)
         self._node.announce(ctx, "warning", text, decision, kind="recovery")
 
     def release_stray_writes(self, ctx: Context[RecoveryTimer]) -> None:
         """Forward the quarantined records, now that they are proven to be stray writes."""
         if count := len(self.recovery.stray_writes.aside):
             text = f"this node has run as a separate cluster, and is forwarding {count} records"
-            decision = StoryEntry(Decision.PASSES_ON_STRAY_WRITES, amount=count)
+            decision = StoryEntry(Decision.STRAYS_FORWARDED, amount=count)
             self._node.announce(ctx, "info", text, decision, kind="recovery")
             self.recovery.stray_writes.release()
             self._plan_stray_writes(ctx)
@@ -440,8 +440,8 @@ class ReplicaRecovery:
         """Record a verdict on pulled replicas in the log, trace and metrics."""
         self._log_fences(ctx)
         add = self.decisions.add
-        add(ctx, Decision.ACCEPTS_PULLED_PARTITIONS_AS_COMPLETE, peer="", amount=len(verdict.whole))
-        add(ctx, Decision.MAY_HAVE_LOST_WRITES_IN_PARTITIONS, peer="", amount=len(verdict.lost))
+        add(ctx, Decision.PULL_ACCEPTED, peer="", amount=len(verdict.whole))
+        add(ctx, Decision.POSSIBLE_LOSS, peer="", amount=len(verdict.lost))
         has_more_to_pull = self.voting.recovering_bits or self.voting.unsynced
         if not has_more_to_pull:
             self.decisions.flush(ctx)
@@ -573,7 +573,7 @@ class ReplicaRecovery:
             f"{peer} has continued without the last writes of this node: its replicas of these "
             "partitions are pulled again, so that those writes do not come back"
         )
-        decision = StoryEntry(Decision.DISCARDS_COPIES_IN_FAVOUR_OF_THOSE_OF, [peer])
+        decision = StoryEntry(Decision.COPIES_SUPERSEDED, [peer])
         self._node.announce(ctx, "warning", text, decision, kind="recovery", peer=peer)
 
     def _report_too_large(self, ctx: Context[RecoveryTimer]) -> None:
@@ -581,7 +581,7 @@ class ReplicaRecovery:
             "the replicas on the disk do not fit, and are quarantined; the other owners have room "
             "and keep all values: give this node their --memory-max"
         )
-        decision = StoryEntry(Decision.DISCARDS_COPIES_THAT_DO_NOT_FIT_INTO_ITS_MEMORY)
+        decision = StoryEntry(Decision.COPIES_TOO_LARGE)
         self._node.announce(ctx, "warning", text, decision, kind="memory")
 
     def _pull_discarded(self, ctx: Context[RecoveryTimer]) -> None:

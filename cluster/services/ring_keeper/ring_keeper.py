@@ -398,7 +398,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         self._metrics.conflicts.value += 1
         if conflict.is_new:
             peer = conflict.node
-            decision = StoryEntry(Decision.REFUSES_THE_CONFLICTING_RING_OF, [peer])
+            decision = StoryEntry(Decision.RING_CONFLICT, [peer])
             self._node.announce(ctx, "error", conflict.text, decision, kind="ring", peer=peer)
 
     def _member_count(self) -> int:
@@ -440,11 +440,11 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         for member in sorted(view.void - self._void):
             self._metrics.voided.value += 1
             text = void_text(member)
-            decision = StoryEntry(Decision.NO_LONGER_COUNTS_ON_THE_MEMORY_OR_DISK_OF, [member])
+            decision = StoryEntry(Decision.MEMBER_VOID, [member])
             self._node.announce(ctx, "warning", text, decision, kind="ring", peer=member)
         for member in sorted(filter(view.member, self._void - view.void)):
             text = f"{member} is no longer void, and recovers its replicas"
-            decision = StoryEntry(Decision.COUNTS_AGAIN_ON, [member])
+            decision = StoryEntry(Decision.MEMBER_REINSTATED, [member])
             self._node.announce(ctx, "info", text, decision, kind="ring", peer=member)
         self._void = view.void
 
@@ -467,14 +467,14 @@ def _decisions_of(view: RingView) -> list[StoryEntry]:
     epoch = str(view.epoch)
     members = [each.id for each in view.members]
     if not view.is_changing:
-        return [StoryEntry(Decision.ADOPTS_RING, members, subject=epoch)]
+        return [StoryEntry(Decision.RING_ADOPTED, members, subject=epoch)]
     target = [each.id for each in view.target]
     void_after = {each.id for each in view.target if each.is_void}
     differences = {
-        Decision.BEGINS_TO_ADD: [each for each in target if each not in members],
-        Decision.BEGINS_TO_REMOVE: [each for each in members if each not in target],
-        Decision.BEGINS_TO_VOID: sorted(void_after - view.void),
-        Decision.BEGINS_TO_REINSTATE: sorted(view.void.intersection(target) - void_after),
+        Decision.RING_ADDS: [each for each in target if each not in members],
+        Decision.RING_REMOVES: [each for each in members if each not in target],
+        Decision.RING_VOIDS: sorted(void_after - view.void),
+        Decision.RING_REINSTATES: sorted(view.void.intersection(target) - void_after),
     }
     found = [StoryEntry(what, nodes, subject=epoch) for what, nodes in differences.items() if nodes]
-    return found or [StoryEntry(Decision.BEGINS_TO_REWEIGH, members, subject=epoch)]
+    return found or [StoryEntry(Decision.RING_REWEIGHS, members, subject=epoch)]

@@ -9,7 +9,7 @@ from cluster.services.decisions import DecisionSums
 from cluster.services.vocabulary import Decision
 from tests.kit.story import story_of
 
-FURTHER = Decision.HEARS_OF_FURTHER_CLIENTS_THAT_LOSE_OR_REGAIN
+FURTHER = Decision.MORE_CLIENT_REPORTS
 
 
 class Door:
