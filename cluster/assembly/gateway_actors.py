@@ -122,8 +122,8 @@ def gateway_spec(wiring: Wiring, gateway: GatewayParts, saved: KnownBoots | None
     if gateway.resp_ports:
         channels = Channels(wiring.environment.now, wiring.config.clock_offset_max_ms)
         specs.append(ChildSpec("resp", lambda: _resp(wiring, gateway, channels)))
-    if gateway.faults is not None:
-        specs.append(ChildSpec(LAG_INJECTOR, lambda: _lag_injector(wiring, gateway.faults)))
+    if (faults := gateway.faults) is not None:
+        specs.append(ChildSpec(LAG_INJECTOR, lambda: _lag_injector(wiring, faults)))
     specs.append(ChildSpec(ABSENCE_TENDER, lambda: _absence_tender(wiring)))
     if wiring.config.join or wiring.config.remove_dead_after_s is not None:
         specs.append(ChildSpec(RING_TENDER, lambda: _ring_tender(wiring)))
@@ -146,8 +146,9 @@ def _history(wiring: Wiring, gateway: GatewayParts) -> HistoryKeeper:
     return HistoryKeeper(wiring.node, recorder.review)
 
 
-def _lag_injector(wiring: Wiring, faults: NodeFaults | None) -> LagInjector:
-    return LagInjector(partial(_control(wiring, faults).learn, wiring.config.request_timeout_s))
+def _lag_injector(wiring: Wiring, faults: NodeFaults) -> LagInjector:
+    learn = partial(_control(wiring, faults).learn, wiring.config.request_timeout_s)
+    return LagInjector(learn, faults.active)
 
 
 def _absence_tender(wiring: Wiring) -> AbsenceTender:

@@ -20,6 +20,7 @@ from cluster.core.ring.waiting import (
     waiting_advice,
     waiting_text,
 )
+from cluster.management.active_faults import fault_text, merged
 from cluster.management.diagnosis.answers import (
     Answer,
     database_text,
@@ -117,7 +118,7 @@ def _silent_node_json(answer: Answer) -> dict[str, Any]:
 
 
 def _print_statuses(shell: Shell, answers: Sequence[Answer]) -> None:
-    """Print the table of the nodes, and their warnings about open access."""
+    """Print the table of the nodes, their warnings about open access, and injected faults."""
     if shell.output.for_people:
         has_disk = any((answer.body or {}).get("disk") for answer in answers)
         columns = STATUS_COLUMNS if has_disk else STATUS_COLUMNS[:-1]
@@ -132,6 +133,8 @@ def _print_statuses(shell: Shell, answers: Sequence[Answer]) -> None:
         body = answer.body or {}
         for text in filter(None, (body.get("open"), *body.get("lenient", ()))):
             shell.output.remark(f"{answer.member.id}: {text}")
+    for row in merged(answer.body or answer.partial for answer in answers):
+        shell.output.remark(f"injected fault: {fault_text(row)}")
 
 
 async def _remark_on_idle_nodes(shell: Shell, arguments: argparse.Namespace) -> None:

@@ -17,6 +17,7 @@ import trio
 from actors import ActorSystem, AskFailed, Ref
 from cluster.config import Config
 from cluster.config.redis_ports import PortKind
+from cluster.core.failure_detector.members import ObservedState
 from cluster.core.identity.identity import UNRESTRICTED, Identity
 from cluster.core.journal.ledger import BEHIND_S
 from cluster.core.membership.restart import LASTING, obstacles
@@ -305,6 +306,10 @@ class ControlAccess:
         if self._faults is not None:
             self._faults.names.clear()
             self._faults.names.update({each.address: each.id for each in members})
+            self._faults.members.clear()
+            self._faults.members.update(
+                {each.id: each.address for each in members if each.state != ObservedState.LEFT}
+            )
         return (await ask(self._node.refs.ring_keeper, GetRing(), timeout_s)).view is not None
 
     def _plugin_failures(self) -> list[dict[str, Any]]:
@@ -592,6 +597,7 @@ class ControlApi(ControlAccess):
             "identities": not self.access_control.authority.is_open,
             "open": self._config.token_warning(),
             "lenient": self._permissive_mode.texts(),
+            "faults": self._faults.active.report(trio.current_time()) if self._faults else [],
         }
 
     async def _members(self, given: Arguments, timeout_s: float) -> Any:

@@ -2,25 +2,30 @@
 
 Only nodes started with `--chaos` have it. Each request carries out one action; a refused request
 has changed nothing. The client chooses the ids of network faults, so that a retry does no harm.
-Faults may name this node, members that it knows, and addresses.
+Faults may name this node, members that it knows, and addresses. The node itself ends a fault with
+`for_s`, so that needs no further request.
 """
 
+import math
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import ExitStack, suppress
+from functools import partial
 from typing import Any, Final, Protocol, TypeAlias
 
 import attrs
+import trio
 
 from actors import ActorSystem, NoSuchActor
 from cluster.errors import InvalidValue
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.topics import Topic
-from cluster.management.control.lag_injector import LAG_INJECTOR, LAG_MS_MAX, Lag
+from cluster.management.active_faults import ActiveFault, ActiveFaults
+from cluster.management.control.lag_injector import LAG_INJECTOR, LAG_MS_MAX, Expire, Lag
 from cluster.net.addresses import parse_address
 from cluster.net.simulation.fault_rules import (
     DELAY_S_MAX,
     KINDS,
     RULES_MAX,
-    Fault,
     FaultRule,
     FaultTable,
     FaultTally,
@@ -38,6 +43,9 @@ SKEW_MS_MAX: Final = 10 * 365 * 24 * 3600 * 1000
 BYTES_PER_SECOND_MAX: Final = 1 << 40
 NAMES_MAX: Final = 256
 DELAY_MS_MAX: Final = int(DELAY_S_MAX * 1000)
+FOR_S_MAX: Final = 7 * 24 * 3600
+LABELS: Final = ("id", "text", "for_s")
+"""The optional arguments of a lasting fault of one node."""
 
 FIELDS_BY_KIND: Final[Mapping[str, tuple[str, ...]]] = {
     "drop": ("rate", "message"),
@@ -68,11 +76,15 @@ class NodeFaults:
         table: faults of the connections that it dials.
         names: the known node ids by address.
         clock: its wall clock.
+        members: the addresses of the members that have not shut down, by id.
+        active: the faults that are in force.
     """
 
     table: FaultTable
     names: dict[str, str]
     clock: SkewedClock
+    members: dict[str, str] = attrs.field(factory=dict)
+    active: ActiveFaults = attrs.field(factory=ActiveFaults)
 
 
 class FaultsTopic:
@@ -91,27 +103,25 @@ class FaultsTopic:
         self._faults: Final = faults
         self._system: Final = system
         self._learn: Final = learn
-        self._by_id: Final[dict[str, Fault]] = {}
+        self._active: Final = faults.active
         self._tallies: Final[dict[str, FaultTally]] = {}
         """Of the latest faults by id, also after their end."""
-        self._lag_ms = 0
         self._crashes = 0
-        self._frozen: Final[dict[str, None]] = {}
-        self._squeezed: Final[dict[str, None]] = {}
         self._actions: Final[dict[str, tuple[Topic, *tuple[str, ...]]]] = {
             "add": (self._add,),
             "stop": (self._stop, "id"),
             "clear": (self._clear,),
             "list": (self._list,),
-            "skew": (self._skew, "ms"),
-            "lag": (self._lag, "ms"),
+            "skew": (self._skew, "ms", *LABELS),
+            "lag": (self._lag, "ms", *LABELS),
             "crash": (self._crash, "actor"),
-            "freeze": (self._freeze, "actor"),
+            "freeze": (self._freeze, "actor", *LABELS),
             "thaw": (self._thaw, "actor"),
-            "squeeze": (self._squeeze, "actor"),
+            "squeeze": (self._squeeze, "actor", *LABELS),
             "release": (self._release, "actor"),
+            "renew": (self._renew, "prefix", "for_s"),
         }
-        """By name: the function of an action, and the arguments that it needs."""
+        """By name: the function of an action, and its arguments. The first one is required."""
 
     async def answer(self, given: Arguments, timeout_s: float) -> Any:
         """Carry out one action.
@@ -125,38 +135,105 @@ class FaultsTopic:
         if action is None:
             known = ", ".join(self._actions)
             raise InvalidValue(f"{given.topic}: unknown action {name!r:.80}; known: {known}")
-        method, *needed = action
-        if name != "add":  # its arguments depend on the kind of fault
-            given.allow("action", *needed)
-            given.need(*needed)
+        method, *taken = action
+        if name not in ("add", "clear"):  # they check their own arguments
+            given.allow("action", *taken)
+            given.need(*taken[:1])
         return await method(given, timeout_s)
+
+    # ------------------------------------------------------------------ all kinds of faults
+
+    def _begin(self, given: Arguments, fault_id: str, **fields: Any) -> None:
+        """Put a fault in force for the time that the request gives; see `ActiveFault`."""
+        if len(self._active.by_id) >= RULES_MAX:
+            raise InvalidValue(f"{given.topic}: {RULES_MAX} faults are active; stop some first")
+        fault = ActiveFault(began=trio.current_time(), until=self._until(given), **fields)
+        try:
+            self._active.add(fault_id, fault)
+        except ValueError as error:
+            raise InvalidValue(f"{given.topic}: {error}") from None
+        self._system.ref(LAG_INJECTOR).tell_control(Expire())
+
+    def _until(self, given: Arguments) -> float:
+        if not given.has("for_s"):
+            return math.inf
+        return trio.current_time() + given.number("for_s", default=0, low=0, high=FOR_S_MAX)
+
+    def _with_prefix(self, given: Arguments) -> list[str]:
+        return [each for each in self._active.by_id if each.startswith(given.text("prefix"))]
+
+    def _of_kinds(self, *kinds: str) -> dict[str, ActiveFault]:
+        return {at: each for at, each in self._active.by_id.items() if each.kind in kinds}
+
+    async def _stop(self, given: Arguments, _: float) -> Any:
+        """End the fault `id`; has no effect if it has ended."""
+        return {"ended": self._active.stop([given.text("id")])}
+
+    async def _clear(self, given: Arguments, _: float) -> Any:
+        """End the faults whose id begins with `prefix`, or without it all network faults."""
+        given.allow("action", "prefix")
+        chosen = self._with_prefix(given) if given.has("prefix") else self._of_kinds(*KINDS)
+        return {"ended": self._active.stop(chosen)}
+
+    async def _renew(self, given: Arguments, _: float) -> Any:
+        """Let the faults whose id begins with `prefix` end `for_s` seconds from now."""
+        self._active.renew(renewed := self._with_prefix(given), self._until(given))
+        self._system.ref(LAG_INJECTOR).tell_control(Expire())
+        return {"renewed": len(renewed)}
+
+    async def _list(self, _given: Arguments, _: float) -> Any:
+        """All active faults, and how many frames they have affected since the start."""
+        return {
+            "active": self._active.report(trio.current_time()),
+            "members": dict(self._faults.members),
+            "faults": [fields_of(at, each.setting) for at, each in self._of_kinds(*KINDS).items()],
+            "counters": dict(self._faults.table.counters),
+            "frames": {fault_id: each.frames for fault_id, each in self._tallies.items()},
+            "skew_ms": self._faults.clock.skew_ms,
+            "lag_ms": [0, *(each.setting for each in self._of_kinds("lag").values())][-1],
+            "crashes": self._crashes,
+            "frozen": [each.subject for each in self._of_kinds("freeze").values()],
+            "squeezed": [each.subject for each in self._of_kinds("squeeze").values()],
+        }
 
     # ------------------------------------------------------------------ the network
 
     async def _add(self, given: Arguments, timeout_s: float) -> Any:
         """Add a network fault: `id`, `kind`, `sources`, `targets`, and the fields of its kind.
 
-        `sources` and `targets` are names with commas between them. Traces call it `text`.
+        `sources` and `targets` are names with commas between them. `both` adds the way back.
         """
         kind = given.text("kind")
         if kind not in FIELDS_BY_KIND:
             raise InvalidValue(f"{given.topic}: kind must be one of {', '.join(KINDS)}")
         fields = FIELDS_BY_KIND[kind]
         needed = ("id", "kind", "sources", "targets", *fields)
-        given.allow("action", *needed, "text")
+        given.allow("action", *needed, "both", "text", "for_s")
         given.need(*(each for each in needed if each not in OPTIONAL))
         self._check_new_id(given)
         sources = await self._hosts(given, "sources", timeout_s)
         rule = self._rule(given, sources, await self._hosts(given, "targets", timeout_s))
         fault_id = self._check_new_id(given)  # another request may have taken it meanwhile
-        rule.tally.text = (given.text("text") or f"{kind} ({fault_id})")[:TEXT_CHARS_MAX]
-        try:
-            self._by_id[fault_id] = self._faults.table.add(rule)
-        except ValueError as error:
-            raise InvalidValue(f"{given.topic}: {error}") from None
+        rule.tally.text = text = _text(given, f"{kind} ({fault_id})")
+        rules = [rule]
+        if given.flag("both"):
+            rules.append(attrs.evolve(rule, sources=rule.targets, targets=rule.sources))
+        in_force = ExitStack()
+
+        def apply() -> None:
+            with ExitStack() as added:
+                for each in rules:
+                    added.callback(self._faults.table.add(each).stop)
+                in_force.push(added.pop_all())
+
+        nodes = sorted({self._faults.names.get(each, each) for each in sources | rule.targets})
+        self._begin(
+            given, fault_id, kind=kind, subject=fault_id, setting=rule, text=text,
+            nodes=tuple(nodes), apply=apply, undo=in_force.close,
+        )  # fmt: skip
         self._tallies[fault_id] = rule.tally
         if len(self._tallies) > RULES_MAX:  # forget the oldest fault that has ended
-            del self._tallies[next(each for each in self._tallies if each not in self._by_id)]
+            del self._tallies[next(x for x in self._tallies if x not in self._active.by_id)]
         return {"id": fault_id}
 
     def _rule(
@@ -186,7 +263,7 @@ class FaultsTopic:
         fault_id = given.text("id")
         if not 1 <= len(fault_id) <= ID_CHARS_MAX:
             raise InvalidValue(f"{given.topic}: id must be a string of 1 to {ID_CHARS_MAX} chars")
-        if fault_id in self._by_id:
+        if fault_id in self._active.by_id:
             raise InvalidValue(f"{given.topic}: the id {fault_id!r} belongs to an active fault")
         return fault_id
 
@@ -209,47 +286,41 @@ class FaultsTopic:
         known = {self._me, *self._faults.names.values()}
         return [host for host in hosts if host not in known and not _is_address(host)]
 
-    async def _stop(self, given: Arguments, _: float) -> Any:
-        """End the network fault `id`; has no effect if it has ended."""
-        fault = self._by_id.pop(given.text("id"), None)
-        if fault is not None:
-            fault.stop()
-        return {"ended": 0 if fault is None else 1}
-
-    async def _clear(self, _given: Arguments, _: float) -> Any:
-        """End all network faults."""
-        ended = len(self._faults.table.rules())
-        self._faults.table.clear()
-        self._by_id.clear()
-        return {"ended": ended}
-
-    async def _list(self, _given: Arguments, _: float) -> Any:
-        """All active faults, and how many frames they have affected since the start."""
-        return {
-            "faults": [fields_of(fault_id, each.rule) for fault_id, each in self._by_id.items()],
-            "counters": dict(self._faults.table.counters),
-            "frames": {fault_id: each.frames for fault_id, each in self._tallies.items()},
-            "skew_ms": self._faults.clock.skew_ms,
-            "lag_ms": self._lag_ms,
-            "crashes": self._crashes,
-            "frozen": list(self._frozen),
-            "squeezed": list(self._squeezed),
-        }
-
     # ------------------------------------------------------------------ clock, loop, actors
 
     async def _skew(self, given: Arguments, _: float) -> Any:
         """Set the wall clock `ms` ahead; negative values set it behind, 0 sets it right again."""
-        self._faults.clock.skew_ms = given.whole(
-            "ms", default=0, low=-SKEW_MS_MAX, high=SKEW_MS_MAX
-        )
-        return {"skew_ms": self._faults.clock.skew_ms}
+        ms = given.whole("ms", default=0, low=-SKEW_MS_MAX, high=SKEW_MS_MAX)
+        change = partial(setattr, self._faults.clock, "skew_ms")
+        self._set_ms(given, ms, f"skew {self._me} by {ms:+} ms", change)
+        return {"skew_ms": ms}
 
     async def _lag(self, given: Arguments, _: float) -> Any:
         """Block the event loop for `ms` at a time, again and again; 0 ends that."""
-        self._lag_ms = given.whole("ms", default=0, low=0, high=LAG_MS_MAX)
-        self._system.ref(LAG_INJECTOR).tell_control(Lag(self._lag_ms / 1000))
-        return {"lag_ms": self._lag_ms}
+        ms = given.whole("ms", default=0, low=0, high=LAG_MS_MAX)
+        tell = self._system.ref(LAG_INJECTOR).tell_control
+        self._set_ms(given, ms, f"lag {self._me} by {ms} ms", lambda ms: tell(Lag(ms / 1000)))
+        return {"lag_ms": ms}
+
+    def _set_ms(
+        self, given: Arguments, ms: int, text: str, change: Callable[[int], object]
+    ) -> None:
+        if ms:
+            self._begin_here(given, "", text, partial(change, ms), partial(change, 0), ms)
+        else:
+            self._active.stop(self._of_kinds(given.text("action")))
+
+    def _begin_here(
+        self, given: Arguments, subject: str, text: str, apply: Callable[[], object],
+        undo: Callable[[], object], setting: int | None = None,
+    ) -> None:  # fmt: skip
+        """Begin a fault of this node alone. One without an id replaces the last such fault."""
+        kind = given.text("action")
+        self._begin(
+            given, self._check_new_id(given) if given.has("id") else f"{kind}{subject}", kind=kind,
+            subject=subject, setting=setting, text=_text(given, text), nodes=(self._me,),
+            apply=apply, undo=undo,
+        )  # fmt: skip
 
     async def _crash(self, given: Arguments, _: float) -> Any:
         """Crash `actor`. The answer may be lost if it passes through that actor."""
@@ -263,40 +334,50 @@ class FaultsTopic:
 
     async def _freeze(self, given: Arguments, _: float) -> Any:
         """Suspend `actor`: it handles no messages, and its mailbox fills."""
-        path = self._on_actor(given, self._system.suspend)
-        self._frozen[path] = None
-        return {"frozen": path}
+        system = self._system
+        return {"frozen": self._hold(given, "freeze", system.suspend, system.resume)}
 
     async def _thaw(self, given: Arguments, _: float) -> Any:
         """Resume the frozen `actor`."""
-        path = self._on_actor(given, self._system.resume)
-        self._frozen.pop(path, None)
+        self._active.stop(self._active.of("freeze", path := self._path(given)))
         return {"thawed": path}
 
     async def _squeeze(self, given: Arguments, _: float) -> Any:
         """Make the mailbox of `actor` behave as if it were full."""
-        path = self._on_actor(given, self._system.squeeze)
-        self._squeezed[path] = None
-        return {"squeezed": path}
+        system = self._system
+        return {"squeezed": self._hold(given, "full mailbox", system.squeeze, system.release)}
 
     async def _release(self, given: Arguments, _: float) -> Any:
         """Let the mailbox of `actor` accept messages again."""
-        path = self._on_actor(given, self._system.release)
-        self._squeezed.pop(path, None)
+        self._active.stop(self._active.of("squeeze", path := self._path(given)))
         return {"released": path}
 
-    def _on_actor(self, given: Arguments, fault: Callable[[str], None]) -> str:
-        """Apply a fault to the actor that the request names; returns its path."""
+    def _hold(
+        self, given: Arguments, name: str, apply: Callable[[str], None], undo: Callable[[str], None]
+    ) -> str:
+        """Begin a fault of the actor that the request names; returns its path."""
+        path = self._path(given)
+        changes = (partial(_if_it_exists, each, path) for each in (apply, undo))
+        self._begin_here(given, path, f"{name} {path[1:]}", *changes)
+        return path
+
+    def _path(self, given: Arguments) -> str:
         try:
             path = self._system.ref(given.text("actor")).path
-            if path == f"/{self._me}/control":
-                raise InvalidValue(
-                    f"{given.topic}: control must keep running, since it removes faults"
-                )
-            fault(path)
         except NoSuchActor as error:
             raise InvalidValue(f"{given.topic}: {error}") from None
+        if (name := path.removeprefix(f"/{self._me}/")) in ("control", LAG_INJECTOR):
+            raise InvalidValue(f"{given.topic}: {name} must keep running, since it removes faults")
         return path
+
+
+def _if_it_exists(change: Callable[[str], None], path: str) -> None:
+    with suppress(NoSuchActor):  # a link or session may end before its fault does
+        change(path)
+
+
+def _text(given: Arguments, default: str) -> str:
+    return (given.text("text") or default)[:TEXT_CHARS_MAX]
 
 
 def _is_address(text: str) -> bool:

@@ -1,7 +1,7 @@
 """An actor that slows its node down: on request, it blocks the event loop again and again.
 
 Only nodes started with `--chaos` have it. It also keeps the known node ids by address up to date,
-so that network faults apply to the right connections.
+so that network faults apply to the right connections, and ends faults when their time is up.
 """
 
 import time
@@ -11,6 +11,7 @@ from typing import Final, TypeAlias, assert_never
 import attrs
 
 from actors import Behaviour, Context
+from cluster.management.active_faults import ActiveFaults
 from cluster.services.timer import Timer
 
 LAG_INJECTOR: Final = "stutter"
@@ -30,6 +31,11 @@ class Lag:
 
 
 @attrs.frozen
+class Expire:
+    """Asks to end the faults whose time is up, and to set the timer for the others."""
+
+
+@attrs.frozen
 class _Again:
     """Timer: block the event loop."""
 
@@ -44,22 +50,25 @@ class _Learned:
     """The names were updated, as far as possible."""
 
 
-LagMessage: TypeAlias = Lag | _Again | _Learn | _Learned
+LagMessage: TypeAlias = Lag | Expire | _Again | _Learn | _Learned
 _Context: TypeAlias = Context[LagMessage]
 
 
 class LagInjector(Behaviour[LagMessage]):
     """The actor that blocks the event loop on request; see the module."""
 
-    def __init__(self, learn: Callable[[], Awaitable[object]]) -> None:
+    def __init__(self, learn: Callable[[], Awaitable[object]], faults: ActiveFaults) -> None:
         """Creates the actor; `learn` updates the known names, and may fail without harm."""
         self._learn: Final = learn
+        self._faults: Final = faults
+        self._expiry_timer: Final = Timer(Expire())
         self._learn_timer: Final = Timer(_Learn())
         self._block_timer: Final = Timer(_Again())
         self._lag_s = 0.0
 
     async def started(self, ctx: _Context) -> None:
-        """Start the timer for names."""
+        """Start the timers."""
+        self._expiry_timer.set(ctx, self._faults.expire(ctx.now()))
         self._learn_timer.restart(ctx, LEARN_S)
 
     def receive(self, ctx: _Context, message: LagMessage) -> None:
@@ -68,6 +77,9 @@ class LagInjector(Behaviour[LagMessage]):
             case Lag():
                 self._lag_s = message.lag_s
                 self._block_timer.set(ctx, None)
+            case Expire():
+                self._expiry_timer.set(ctx, None)
+                self._expiry_timer.set(ctx, self._faults.expire(ctx.now()))
             case _Again():
                 self._block_timer.fired()
                 time.sleep(self._lag_s)

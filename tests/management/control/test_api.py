@@ -88,6 +88,7 @@ async def test_status():
             "identities": False,
             "open": "",
             "lenient": [],
+            "faults": [],
         }
 
 

@@ -42,7 +42,7 @@ class Broken:
             self.learned += 1
             await self.control.learn(1.0)
 
-        return (ChildSpec(LAG_INJECTOR, lambda: LagInjector(learn)),)
+        return (ChildSpec(LAG_INJECTOR, lambda: LagInjector(learn, self.faults.active)),)
 
     def attach_to(self, node):
         self.node, self.system = node, node.system
@@ -345,3 +345,77 @@ async def test_of_two_faults_of_one_id_that_are_added_at_once_one_is_refused(wor
         nursery.start_soon(add, control)
     assert len(world.faults.table.rules()) == len(refusals) == 1
     assert "belongs to an active fault" in refusals[0]
+
+
+async def reported(world):
+    return (await world.control.answer("status", {"partial": 1}, 1.0))["faults"]
+
+
+@broken
+async def test_a_fault_in_both_directions_is_reported_once_and_ends_by_itself(world):
+    await world.add(both=True, text="partition n1 <-> n2", targets="n2.example:7946", for_s=60)
+    await trio.sleep(10)
+    await world.add(id="b", targets="n3")
+    assert world.faults.table.path("n2.example:7946", "n1").is_cut
+    first, second = await reported(world)
+    assert first["text"] == "partition n1 <-> n2"
+    assert (first["id"], first["kind"], first["age_s"], first["left_s"]) == ("a", "cut", 10, 50)
+    assert (second["nodes"], second["left_s"]) == (["n1", "n3"], None)
+    await trio.sleep(49.9)
+    assert len(world.faults.table.rules()) == 3
+    await trio.sleep(0.2)
+    assert [each.targets for each in world.faults.table.rules()] == [{"n3"}]
+    assert [each["id"] for each in await reported(world)] == ["b"]
+
+
+@broken
+async def test_faults_of_the_node_end_by_themselves_whatever_they_block(world):
+    for actor in ("peers", "ring_keeper"):
+        await world.do("freeze", actor=actor, for_s=5)
+    await world.do("squeeze", actor="replicator", for_s=5)
+    await world.do("skew", ms=300, for_s=5)
+    await world.do("crash", actor=LAG_INJECTOR)
+    await trio.sleep(4.9)
+    assert [each["text"] for each in (await world.do("list"))["active"]] == [
+        "freeze n1/peers", "freeze n1/ring_keeper", "full mailbox n1/replicator",
+        "skew n1 by +300 ms",
+    ]  # fmt: skip
+    await trio.sleep(0.2)
+    assert world.faults.clock.skew_ms == 0
+    assert (await world.control.answer("status", {}, 1.0))["faults"] == []
+
+
+@broken
+async def test_of_overlapping_faults_the_latest_applies_until_the_last_has_ended(world):
+    for name, ms, for_s in (("long", 100, 60), ("short", 500, 10)):
+        await world.do("skew", id=name, ms=ms, for_s=for_s)
+        await world.do("freeze", id=f"{name}!", actor="replicator", for_s=for_s)
+    seen = []
+    for wait_s in (9, 2, 50):
+        await trio.sleep(wait_s)
+        states = {each.path: each.state for each in world.system.introspect().children}
+        seen.append((world.faults.clock.skew_ms, states["/n1/replicator"]))
+    assert seen == [(500, "suspended"), (100, "suspended"), (0, "running")]
+
+
+@broken
+async def test_faults_are_renewed_and_cleared_by_the_prefix_of_their_ids(world):
+    await world.add(id="mine-1", for_s=5)
+    await world.do("skew", id="mine-2", ms=1, for_s=5)
+    await world.add(id="short", for_s=5)
+    await world.do("skew", id="long", ms=2)
+    assert await world.do("renew", prefix="mine-", for_s=30) == {"renewed": 2}
+    await trio.sleep(10)
+    assert [each["left_s"] for each in await reported(world)] == [20, 20, None]
+    assert await world.do("clear", prefix="mine-") == {"ended": 2}
+    assert await world.do("clear") == {"ended": 0}, "without a prefix, only network faults end"
+    assert await world.do("clear", prefix="") == {"ended": 1}
+
+
+@broken
+async def test_a_refused_duration_or_actor_changes_nothing(world):
+    with pytest.raises(InvalidValue, match="for_s must be a number from 0 to 604800"):
+        await world.add(for_s=-1)
+    with pytest.raises(InvalidValue, match="stutter must keep running"):
+        await world.do("freeze", actor=LAG_INJECTOR)
+    assert (world.faults.table.rules(), await reported(world)) == ([], [])

@@ -1,0 +1,103 @@
+"""The injected faults that are in force at a node, and how `status` reports them.
+
+Faults of one subject may overlap, and the latest one is in force. For example, a lag of 100 ms for
+a minute is followed by one of 500 ms for ten seconds. When the second ends, the first applies
+again. The subject works normally only after the last fault has ended.
+"""
+
+import math
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, Final
+
+import attrs
+
+NOT_RESTARTED: Final = ("replicator", "failure_detector")
+"""The actors whose crash ends the node's process."""
+
+
+@attrs.frozen(kw_only=True)
+class ActiveFault:
+    """One fault at one node. Times are in seconds on the node's monotonic clock.
+
+    Attributes:
+        kind: that of a network fault, or `freeze`, `squeeze`, `lag` or `skew`.
+        subject: tells apart the things that faults of this kind change, such as actors.
+        setting: the rule of a network fault, or the milliseconds of a lag or skew.
+        text: a description for people.
+        nodes: the nodes that it concerns.
+        apply: puts it in force.
+        undo: makes the subject work normally.
+        began: when it was added.
+        until: when it ends by itself.
+    """
+
+    kind: str
+    subject: str
+    setting: Any = None
+    text: str
+    nodes: tuple[str, ...]
+    apply: Callable[[], object]
+    undo: Callable[[], object]
+    began: float
+    until: float = math.inf
+
+
+class ActiveFaults:
+    """The faults of one node, in the order in which they were added."""
+
+    def __init__(self) -> None:
+        self.by_id: Final[dict[str, ActiveFault]] = {}
+
+    def add(self, fault_id: str, fault: ActiveFault) -> None:
+        """Put a fault in force. If that raises, nothing has changed."""
+        fault.apply()
+        self.by_id[fault_id] = fault
+
+    def stop(self, fault_ids: Iterable[str]) -> int:
+        """End those of these faults that are active, and return their number."""
+        ended = [each for each in fault_ids if each in self.by_id]
+        for fault in map(self.by_id.pop, ended):
+            if others := self.of(fault.kind, fault.subject):
+                self.by_id[others[-1]].apply()
+            else:
+                fault.undo()
+        return len(ended)
+
+    def of(self, kind: str, subject: str) -> list[str]:
+        """Return the ids of the faults of one subject."""
+        return [at for at, x in self.by_id.items() if (x.kind, x.subject) == (kind, subject)]
+
+    def renew(self, fault_ids: Iterable[str], until: float) -> None:
+        """Change when these active faults end."""
+        self.by_id.update({at: attrs.evolve(self.by_id[at], until=until) for at in fault_ids})
+
+    def expire(self, now: float) -> float | None:
+        """End the faults whose time is up, and return when the next one ends, if any does."""
+        self.stop(at for at, each in self.by_id.items() if each.until <= now)
+        return min((x.until for x in self.by_id.values() if x.until < math.inf), default=None)
+
+    def report(self, now: float) -> list[dict[str, Any]]:
+        """Return the field `faults` of `status`. `left_s` is None for a fault without an end."""
+        return [
+            {
+                "id": fault_id,
+                "text": each.text,
+                "kind": each.kind,
+                "nodes": list(each.nodes),
+                "age_s": round(now - each.began, 1),
+                "left_s": None if each.until == math.inf else round(max(0, each.until - now), 1),
+            }
+            for fault_id, each in self.by_id.items()
+        ]
+
+
+def merged(statuses: Iterable[Mapping[str, Any] | None]) -> list[dict[str, Any]]:
+    """Return one row for each fault in these `status` bodies, although several nodes report it."""
+    rows = (row for status in statuses if status for row in status.get("faults", ()))
+    return list({(row["id"], row["text"]): row for row in rows}.values())
+
+
+def fault_text(row: Mapping[str, Any]) -> str:
+    """Describe a reported fault, as in `cut n1 -> n2 (48 s left)`."""
+    left = "until it is cleared" if row["left_s"] is None else f"{math.ceil(row['left_s'])} s left"
+    return f"{row['text']} ({left})"
