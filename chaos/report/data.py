@@ -62,7 +62,7 @@ OPERATION_FIELDS: Final = (
 FLOW_FIELDS: Final = ("at_s", "source", "target", "types", "size_bytes", "lost", "chains")
 
 
-def page_data(run: Run) -> dict[str, Any]:
+def page_data(run: Run, notes: Sequence[str] = ()) -> dict[str, Any]:
     """Return everything that the page shows of a run."""
     chosen = choose_violations(run.violations, VIOLATIONS_MAX)
     violations = [_with_few_operations(each) for each in chosen]
@@ -76,6 +76,7 @@ def page_data(run: Run) -> dict[str, Any]:
     counters = sorted(run.counters.items())[:COUNTERS_MAX]
     return {
         "head": _head(run),
+        "notes": [_cut(each, LONG_TEXT_MAX) for each in notes],
         "summary": latency_rows(all_operations),
         "activity": activity(all_operations, run.duration_s),
         "violations": [_violation(each) for each in violations],

@@ -120,7 +120,8 @@ function drawSequence() {
     + (chosen.length > shown.length ? `; the first ${shown.length} are drawn, a shorter or `
       + "later window shows others" : "");
   box.replaceChildren(el("p", { class: "note" }, `${count}. Times show when a frame arrived or was lost.`));
-  if (shown.length) box.append(sequence(shown));
+  box.append(shown.length ? sequence(shown) : el("p", {},
+    "A report keeps only the frames of failed calls, around violations, and of the last second."));
 }
 
 /** Where the line of each participant stands. */

@@ -20,7 +20,7 @@ function drawHead() {
     el("strong", { class: "verdict" }, head.verdict.toUpperCase()),
     figures.map((words) => el("span", {}, words))]);
   fill(document.getElementById("findings"), {},
-    [violationFinding(), errorFinding(headline), skippedFinding()]);
+    [violationFinding(), errorFinding(headline), notesFinding(), skippedFinding()]);
 }
 
 /** The first violation, which the timeline shows at the start. */
@@ -40,6 +40,11 @@ function errorFinding(headline) {
   return el("li", { class: "wrong" }, el("h2", {}, headline), el("p", {}, first), rest.length
     ? el("details", {}, el("summary", {}, plural(rest.length, "more line")), el("pre", {}, rest.join("\n")))
     : null);
+}
+
+/** What the search has found out, such as the random faults and the conflicting calls. */
+function notesFinding() {
+  return data.notes.length ? el("li", { class: "look" }, el("pre", {}, data.notes.join("\n"))) : null;
 }
 
 function skippedFinding() {

@@ -11,6 +11,7 @@ import hashlib
 import html
 import json
 import re
+from collections.abc import Sequence
 from importlib import resources
 from os import PathLike
 from pathlib import Path
@@ -42,22 +43,23 @@ _SVG_NAMESPACE: Final = ' xmlns="http://www.w3.org/2000/svg"'
 _SLOT: Final = re.compile(r"\{\{(\w+)\}\}")
 
 
-def write(run: Run, path: str | PathLike[str]) -> None:
+def write(run: Run, path: str | PathLike[str], notes: Sequence[str] = ()) -> None:
     """Write the report of a run.
 
     Args:
         run: the run; it is not changed.
         path: the file to create or overwrite, usually `*.html`; its folder must exist.
+        notes: what a search has found out about the run, as printed in the terminal.
 
     Raises:
         OSError: the file cannot be written.
     """
     # Names from a command line may hold bytes that are no valid text.
-    page = render(run).encode("utf-8", "backslashreplace")
+    page = render(run, notes).encode("utf-8", "backslashreplace")
     Path(path).write_bytes(page)
 
 
-def render(run: Run) -> str:
+def render(run: Run, notes: Sequence[str] = ()) -> str:
     """Return the page of a run as text; equal runs give equal text."""
     style = "\n".join((_of_console("base.css"), _part("page.css")))
     script = "\n".join(_part(name) for name in SCRIPTS)
@@ -67,7 +69,7 @@ def render(run: Run) -> str:
         "command": html.escape(run.command),
         "icon": _of_console("icon.svg").replace(_SVG_NAMESPACE, ""),
         "style": style,
-        "data": embedded(page_data(run)),
+        "data": embedded(page_data(run, notes)),
         "script": script,
     }
     # One pass, so that the name of a slot inside the data is not replaced.

@@ -1,29 +1,34 @@
 """Turns recorded frames into flows for the report: sender, receiver and messages.
 
 Frames are kept as bytes during a run. Only those that the report shows are decoded: the frames
-around violations and at the end of the run.
+around violations, those of the last failed calls, and those at the end of the run.
 """
 
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
-from chaos.history.operations import History
+from chaos.history.operations import History, Operation, OperationOutcome
 from chaos.history.result import Flow
 from chaos.history.violation import Violation
 from chaos.simulated.cluster import Carried
 from cluster.core.messages.operations import (
     ClientReply,
     ClientRequest,
+    DirectRead,
+    DirectWrite,
     ReplicaRead,
     ReplicaReadReply,
     ReplicaWrite,
     ReplicaWriteReply,
     chain_of,
+    client_of,
 )
 from cluster.core.messages.paxos import RegisterReply, RegisterRequest
 from cluster.management.fault_marks import messages_in
 
 FLOWS_MAX: Final = 6_000
+FAILED_MAX: Final = 200
 TAIL_S: Final = 1.0
 """Seconds at the end of the run whose frames are shown."""
 AROUND_S: Final = 0.5
@@ -36,27 +41,38 @@ def flows_of(
     violations: Iterable[Violation],
     history: History,
     sessions: Mapping[str, int],
+    own_calls: Sequence[Operation] = (),
 ) -> tuple[Flow, ...]:
-    """Decode up to `FLOWS_MAX` frames from around the violations and the end of the run.
+    """Decode up to `FLOWS_MAX` frames near violations or the end, and as many of failed calls.
 
     Args:
         frames: all frames, in chronological order.
         violations: the violations, with the operations that contradict each other.
         history: the history of the same run.
         sessions: maps each client to the upper half of its trace ids.
+        own_calls: the calls of the application.
     """
     if not frames:
         return ()
     windows = [_window(each, history) for each in violations]
     last_s, *_ = frames[-1]
     windows.append((last_s - TAIL_S, last_s))
-    chosen = []
-    for frame in frames:
-        at_s, *_ = frame
-        if any(from_s <= at_s <= until_s for from_s, until_s in windows):
-            chosen.append(frame)
-    reader = _Reader(sessions)
-    return tuple(reader.flow(each) for each in chosen[:FLOWS_MAX])
+    calls = [each for each in (*history.operations, *own_calls) if each.chain]
+    failed = [each for each in calls if each.outcome is not OperationOutcome.OK][-FAILED_MAX:]
+    chains = {each.chain for each in failed}
+    near = set(sorted(_places(frames, windows))[:FLOWS_MAX])
+    during = _places(frames, [(each.invoke_s, each.complete_s + AROUND_S) for each in failed])
+    reader = _Reader({each.client: client_of(each.chain) for each in calls} | dict(sessions))
+    flows = {at: reader.flow(frames[at]) for at in sorted(near | during)}
+    of_failed = [at for at, flow in flows.items() if not chains.isdisjoint(flow.chains)]
+    return tuple(flows[at] for at in sorted(near.union(of_failed[-FLOWS_MAX:])))
+
+
+def _places(frames: Sequence[Carried], windows: Iterable[tuple[float, float]]) -> set[int]:
+    """Return the indexes of the frames within these spans of time."""
+    times = [at_s for at_s, *_ in frames]
+    spans = (range(bisect_left(times, since), bisect_right(times, to)) for since, to in windows)
+    return set[int]().union(*spans)
 
 
 def _window(violation: Violation, history: History) -> tuple[float, float]:
@@ -100,6 +116,8 @@ class _Reader:
         if isinstance(message, ReplicaWriteReply | ReplicaReadReply | RegisterReply):
             return self._rounds.get((target, message.round_id), [])
         session = self._sessions.get(source, self._sessions.get(target, 0))
-        if session and isinstance(message, ClientRequest | ClientReply):
+        if session and isinstance(message, DirectWrite | DirectRead):  # a replica reply follows
+            self._rounds[source, message.request_id] = [chain_of(session, message.request_id)]
+        if session and isinstance(message, ClientRequest | ClientReply | DirectWrite | DirectRead):
             return [chain_of(session, message.request_id)]
         return []
