@@ -42,6 +42,16 @@ NOT_REPORTED: Final = -1
 """The count of missing partitions for a member that has not reported yet."""
 
 
+@attrs.frozen
+class EndedChange:
+    """A ring change that was finished or cancelled. Only a node that cancels it has a `reason`."""
+
+    ring: RingSpec
+    is_cancelled: bool
+    reason: str
+    at_s: float
+
+
 @attrs.define
 class _Peer:
     boot: BootId
@@ -69,10 +79,20 @@ class ChangeDriver:
         self._saving_since: Final[dict[NodeId, float]] = {}
         self.awaits_rows: Final[dict[NodeId, bool]] = {}
         """Whether each member, in its last report, lacked the rows of an ordered database."""
+        self.cancel_reason = ""
+        """Why this node wants to cancel the change in progress, if it does."""
+        self.ended: EndedChange | None = None
+        """The last change that this node has seen end."""
 
     def enter(self, ring: RingSpec, proposer: NodeId, now: float) -> None:
         """Adopt a ring. If it begins a change, `proposer` is the node whose proposal decided it."""
-        if self._ring is None or ring.epoch != self._ring.epoch:
+        if (old := self._ring) is None or ring.epoch != old.epoch:
+            # A finished change gives the table its epoch. A later table hides the outcome.
+            if old is not None and old.is_changing and ring.table_number <= old.epoch:
+                is_cancelled = ring.table_number != old.epoch
+                reason = self.cancel_reason if is_cancelled else ""
+                self.ended = EndedChange(old, is_cancelled, reason, now)
+            self.cancel_reason = ""
             self._reports.clear()
             self._recovering.clear()
             self._saving_since.clear()
@@ -199,12 +219,19 @@ class ChangeDriver:
         if not is_about_absence:  # watch only joining nodes
             watched.difference_update(each.id for each in ring.members)
         elif any(now - since >= STUCK_DISK_S for since in self._saving_since.values()):
-            return cancel(ring)
-        if any(self._has_timed_out(node, now) for node in watched):
-            return cancel(ring)
+            return self.cancel(ring, f"a disk did not save its replicas within {STUCK_DISK_S:g} s")
+        if away := sorted(node for node in watched if self._has_timed_out(node, now)):
+            return self.cancel(ring, f"{', '.join(away)} could not be reached for {AWAY_S:g} s")
         if not any(self.unsynced().values()):
             return finish(ring)
-        return cancel(ring) if self._needs_removed(ring, now) else None
+        if self._needs_removed(ring, now):
+            return self.cancel(ring, "a restarted member needs writes from a node being removed")
+        return None
+
+    def cancel(self, ring: RingSpec, reason: str) -> RingSpec:
+        """Return the ring that cancels a change, and remember the reason."""
+        self.cancel_reason = reason
+        return cancel(ring)
 
     def _needs_removed(self, ring: RingSpec, now: float) -> bool:
         """Return whether a member's recovery has stalled for lack of a node being removed."""

@@ -17,7 +17,7 @@ import attrs
 
 from cluster.core.backoff import RetryDelays
 from cluster.core.ring.change_request import ChangeRefusedError
-from cluster.core.ring.decisions import begin, cancel, reinstate
+from cluster.core.ring.decisions import begin, reinstate
 from cluster.core.ring.messages import RingAccept, RingPrepare
 from cluster.core.ring.ring_spec import RingMember, RingSpec
 from cluster.core.ring.waiting import DISK_ADVICE
@@ -368,13 +368,13 @@ class RingAgreement:
         self._check_majority(ring)
         self._propose(begin(ring, target, removed=removed, loss=loss))
 
-    def request_cancel(self, epoch: int = ANY_EPOCH) -> None:
+    def request_cancel(self, epoch: int = ANY_EPOCH, reason: str = "") -> None:
         """Propose to cancel the change in progress, if `epoch` is its epoch or `ANY_EPOCH`."""
         ring = self._ring_to_change()
         if epoch not in (ANY_EPOCH, ring.epoch):
             raise ChangeRefusedError(f"the change of epoch {epoch} has ended")
         self._check_majority(ring)
-        self._propose(cancel(ring))
+        self._propose(self.change_driver.cancel(ring, reason))
 
     def request_return(self, wall_ms: int) -> None:
         """Propose that this void node replaces its placeholder in the ring."""

@@ -10,6 +10,7 @@ from cluster.core.membership.peer_directory import MemberEntry
 from cluster.core.ring.messages import RingAccept, RingAccepted, RingPrepare, RingPromise
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingMember
+from cluster.core.ring_keeper.change_driver import EndedChange
 
 
 @attrs.frozen
@@ -144,6 +145,7 @@ class RingStatus:
     """During a ring change, the time since any member last reported progress."""
     waits_for_rows: tuple[str, ...] = ()
     """Ids of target members that wait for the rows of an ordered database."""
+    ended: EndedChange | None = None
 
 
 @attrs.frozen
@@ -182,6 +184,7 @@ class CancelChange(Request[ChangeAnswer]):
 
     epoch: int = 0
     """Epoch of the change to cancel, or 0 for any change. A different epoch causes a refusal."""
+    reason: str = ""
 
 
 @attrs.frozen

@@ -78,7 +78,7 @@ class AbsenceTender(Tender):
             case BeginChange(target, removed):
                 await self._request(ChangeRing(view.epoch, target, removed))
             case EndChange(reason):
-                await self._request(CancelChange(view.epoch))
+                await self._request(CancelChange(view.epoch, reason))
                 node.log("warning", f"cancelled the ring change: {reason}")
             case Return():
                 await self._request(ReturnToRing())

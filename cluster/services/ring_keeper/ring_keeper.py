@@ -259,6 +259,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
             waits_for_disks=change_driver.waits_for_disks(ctx.now()),
             stalled_s=change_driver.stalled_s(ctx.now()),
             waits_for_rows=change_driver.waits_for_rows(),
+            ended=change_driver.ended,
         )
 
     def _on_request(self, ctx: _Context, request: ChangeRing | CancelChange | ReturnToRing) -> None:
@@ -271,7 +272,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
                         request.epoch, request.target, removed=request.removed, loss=request.loss
                     )
                 case CancelChange():
-                    agreement.request_cancel(request.epoch)
+                    agreement.request_cancel(request.epoch, request.reason)
                 case ReturnToRing():
                     agreement.request_return(self._node.environment.wall_ms())
                 case _:

@@ -149,3 +149,26 @@ def test_a_node_that_left_may_stop_once_a_majority_of_members_knows_it():
     assert not propagation.may_end
     propagation.note_epoch("c", JOINING.epoch + 1)
     assert propagation.may_end
+
+
+def test_the_node_that_cancels_a_change_remembers_why():
+    driver, other = driving(), driving(own="b")
+    driver.down("d", 0.0)
+    ending = driver.next_ring(AWAY_S)
+    for each in (driver, other):
+        each.enter(ending, "a", AWAY_S)
+        assert (each.ended.ring, each.ended.is_cancelled) == (JOINING, True)
+    assert (driver.ended.reason, other.ended.reason) == ("d could not be reached for 10 s", "")
+
+
+def test_a_change_that_finishes_despite_a_cancellation_has_no_reason():
+    driver = driving()
+    driver.cancel(JOINING, "too late")
+    driver.enter(finish(JOINING), "b", 1.0)
+    assert (driver.ended.is_cancelled, driver.ended.reason) == (False, "")
+
+
+def test_a_node_that_has_missed_a_later_change_does_not_guess_the_outcome():
+    driver = driving()
+    driver.enter(finish(begin(cancel(JOINING), map(member, "abcd"))), "b", 1.0)
+    assert driver.ended is None
