@@ -48,6 +48,7 @@ MODULES: Final[Mapping[str, Sequence[str]]] = {
     "story": ("story",),
     "activity": ("clients", "hot-keys", "large-keys", "slow-requests"),
     "sync": ("sync",),
+    "fault": ("fault",),
     "drain": ("drain",),
     "plan": ("plan", "cancel"),
     "token": ("token",),

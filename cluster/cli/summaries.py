@@ -41,6 +41,7 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
         "slow-requests": "list the slowest requests of the last ten minutes, with their causes",
     },
     "Test, trace and measure": {
+        "fault": "add, list and clear temporary faults in nodes that run with --chaos",
         "chaos": "test a cluster or your code under faults",
         "trace": "read trace files to explain slow or failed calls",
         "bench": "measure throughput, latency and memory",

@@ -44,6 +44,7 @@ from cluster.gateway.bodies import (
     stats_body,
 )
 from cluster.gateway.topics import ARGUMENTS, AbandonTopic, AnswerTopic, Topic
+from cluster.management.active_faults import fault_text
 from cluster.management.control.actor_health import ActorHealth, actor_families
 from cluster.management.control.drain_topic import DrainTopic
 from cluster.management.control.fault_topic import FaultsTopic, NodeFaults
@@ -437,7 +438,8 @@ class ControlApi(ControlAccess):
         """
         method = self._topics.get(topic)
         if method is None and topic == FAULTS:
-            raise InvalidValue(f"{topic}: fault injection is off; start the node with --chaos")
+            text = f"{topic}: fault injection is off; start the node with --chaos"
+            raise InvalidValue(text).with_detail(FailureDetail.UNKNOWN_TOPIC)
         if method is None:
             text = f"unknown topic {topic!r:.80}; known: {', '.join(self._topics)}"
             raise InvalidValue(text).with_detail(FailureDetail.UNKNOWN_TOPIC)
@@ -466,7 +468,11 @@ class ControlApi(ControlAccess):
             with trio.move_on_after(timeout_s * DELAYED_SHARE):
                 return await method(given, timeout_s)
         text = "; ".join(problem_text(x) for x in health.problems(delayed) if x["actor"] in delayed)
+        text += "".join(f"; injected fault: {fault_text(each)}" for each in self._active_faults())
         raise Timeout(f"{given.topic}: actor {text}").with_detail(FailureDetail.ACTOR_STALLED)
+
+    def _active_faults(self) -> list[dict[str, Any]]:
+        return self._faults.active.report(trio.current_time()) if self._faults else []
 
     def _skipped(self, given: Arguments) -> list[str]:
         """The actors that a request with `partial` does not ask."""
@@ -597,7 +603,7 @@ class ControlApi(ControlAccess):
             "identities": not self.access_control.authority.is_open,
             "open": self._config.token_warning(),
             "lenient": self._permissive_mode.texts(),
-            "faults": self._faults.active.report(trio.current_time()) if self._faults else [],
+            "faults": self._active_faults(),
         }
 
     async def _members(self, given: Arguments, timeout_s: float) -> Any:

@@ -6,9 +6,10 @@ from typing import Any, Final
 
 import attrs
 
+from cluster.core.failure_detector.members import ObservedState
 from cluster.core.messages.operations import FailureDetail
 from cluster.core.reserved_keys import database_label
-from cluster.errors import ClusterError
+from cluster.errors import ClusterError, InvalidValue
 from cluster.net.dial_causes import DialCause, cause_of
 
 ALIVE: Final = "alive"
@@ -53,6 +54,8 @@ class SurveyedMember:
 
     def silence(self, error: str) -> str:
         """Describe a silent member: the error, and whether other nodes see it alive."""
+        if self.state == ObservedState.LEFT:
+            return "shut down" if self.is_owner else "shut down; it has left the ring"
         return f"silent: {error}" + ("; other nodes see it alive" if self.state == ALIVE else "")
 
 
@@ -72,6 +75,8 @@ class Answer:
     """Why the asker could not connect to the member."""
     partial: Mapping[str, Any] | None = None
     """The answer of a node whose actors did not all respond. If it is usable, it is `body` too."""
+    is_refusal: bool = False
+    """Whether the error is that the member found the question invalid."""
 
     @classmethod
     def of(
@@ -88,7 +93,8 @@ class Answer:
     def failed(cls, member: SurveyedMember, error: ClusterError) -> "Answer":
         """Return the answer for a question that has ended with an error."""
         text = str(error) or type(error).__name__
-        return cls(member, None, text, detail=error.detail, cause=cause_of(error))
+        failure = cls(member, None, text, detail=error.detail, cause=cause_of(error))
+        return attrs.evolve(failure, is_refusal=isinstance(error, InvalidValue))
 
 
 def holder_of_ordered(statuses: Sequence[Answer]) -> SurveyedMember | None:
