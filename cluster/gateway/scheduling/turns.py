@@ -52,7 +52,7 @@ class CountedClient(Protocol):
 
     @property
     def shown_as(self) -> str:
-        """The identity's name, or else the remote address without the port."""
+        """The identity's name, or else the remote host and any name of a Redis client."""
 
 
 class _State(enum.Enum):

@@ -230,6 +230,7 @@ class RedisActor(Behaviour[ToRedisPort]):
                 now - client.connected_at,
                 int(self._open[number] is None or self._lone.is_busy(stream)),
                 "redis",
+                client.short_name,
             )
             for number, (client, stream) in reversed(self._clients.items())
         ]
@@ -569,7 +570,7 @@ class RedisActor(Behaviour[ToRedisPort]):
         await turns.begin(self._places.account_of(client.number))
         if client.principal is not None:
             node_turns = self._services.access_control.turns
-            node_turns.note_begun(PORT, client.principal, commands, found_at)
+            node_turns.note_begun(PORT, client, commands, found_at)
 
     async def _leave_to_lone(
         self, connection: RespConnection, pipeline: PipelineStream

@@ -16,6 +16,7 @@ from cluster.wire.credentials import unchecked_token
 
 REFUSED: Final = "WRONGPASS invalid username-password pair or user is disabled."
 DEFAULT_USER: Final = b"default"
+_NAME_BYTES_SHOWN: Final = 100
 
 
 class RespClient:
@@ -177,6 +178,17 @@ class RespClient:
     def user(self) -> str:
         """The name of its identity; empty while it has none."""
         return "" if self.principal is None else self.principal.name
+
+    @property
+    def shown_as(self) -> str:
+        """The name of its identity, or else its host and any name that it has given itself."""
+        assert self.principal is not None, "only clients that have authenticated are counted"
+        return f"{self.principal.shown_as} {'' if self.user else self.short_name}".rstrip()
+
+    @property
+    def short_name(self) -> str:
+        """The name from CLIENT SETNAME, cut to a length that suits reports."""
+        return self.name[:_NAME_BYTES_SHOWN].decode()
 
     def described(self) -> bytes:
         """This connection in one line, as CLIENT INFO shows it."""

@@ -86,7 +86,6 @@ _FIRST: Final = itemgetter(0)
 _SLOWLOG_DEFAULT: Final = 10
 _SLOWLOG_ALL: Final = -1
 """Counts of SLOWLOG GET."""
-_CLIENT_NAME_BYTES_MAX: Final = 100
 
 
 @attrs.define(eq=False)
@@ -397,7 +396,7 @@ class CommandLog:
                 took_s=ended.took_s - call.blocked_s, at_ms=self.node.environment.wall_ms(),
                 op=ended.name, level="", outcome=ended.outcome, chain=ended.chain,
                 keys=keys[:KEPT_KEYS_MAX], key_count=len(keys), database=client.database,
-                client=f"{client.remote} {client.name[:_CLIENT_NAME_BYTES_MAX].decode()}".rstrip(),
+                client=f"{client.remote} {client.short_name}".rstrip(),
                 reason=ended.reason,
             )  # fmt: skip
             self.slow.add(row)

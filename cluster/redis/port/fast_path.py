@@ -296,7 +296,7 @@ class LoneCommands:
         if call is None:
             self._give_back(served, Leftover(parsed))
             return READ_WORK
-        self._turns.note_begun(PORT, served.principal, len(commands), self._found_at)
+        self._turns.note_begun(PORT, served.client, len(commands), self._found_at)
         if isinstance(call, OrderedCall):
             call.on_done = partial(self._on_done, served, call)
         elif call.outcomes is None:
@@ -317,7 +317,7 @@ class LoneCommands:
 
     def _refuse(self, served: _Served, commands: Sequence[Words]) -> None:
         """Answer that the node is overloaded, and count and log the refusal."""
-        self._turns.note_refused(PORT, served.principal, 1, self._found_at)
+        self._turns.note_refused(PORT, served.client, 1, self._found_at)
         refusal = self._turns.refusal()
         problem = problem_of(refusal)
         data = encoded(problem if served.ordered is None else as_loading(problem))

@@ -94,6 +94,7 @@ class ConnectedClient:
         connected_s: seconds since the connection was accepted.
         in_flight: number of unanswered requests.
         protocol: `websocket` or `redis`.
+        name: the name that a Redis client has given itself.
     """
 
     address: str
@@ -101,6 +102,7 @@ class ConnectedClient:
     connected_s: float
     in_flight: int
     protocol: str = "websocket"
+    name: str = ""
 
 
 @attrs.frozen

@@ -51,6 +51,7 @@ async def test_the_clients_topic_lists_the_connected_clients():
                     "identity": "web",
                     "connected_s": 61.2,
                     "in_flight": 2,
+                    "name": "",
                     "protocol": "websocket",
                 }
             ],
