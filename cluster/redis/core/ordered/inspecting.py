@@ -41,6 +41,7 @@ class Query(enum.Enum):
     SUMMARY = b"summary"
     KEY_PAGE = b"key_page"
     FIRST_PIECES = b"first_pieces"
+    MEASURED_PIECE = b"measured_piece"
     MEMBER_BYTES = b"member_bytes"
     SIZES = b"sizes"
     EXPORT = b"export"
@@ -214,6 +215,11 @@ class _Queries:
             pieces.append(piece and attrs.astuple(piece, recurse=False))
             room -= piece.weight if piece else 0
         return pieces
+
+    def measured_piece(self, key: bytes, weight_max: int, at: int) -> Any:
+        """The fields of a key's piece and its `Snapshot.collection_bytes`; None if it is absent."""
+        piece = self._snapshot.first_piece(key, weight_max, at)
+        return piece and (attrs.astuple(piece, recurse=False), self._snapshot.collection_bytes(key))
 
     def member_bytes(self, cursor: bytes) -> Any:
         """See `Snapshot.member_bytes`."""

@@ -6,7 +6,7 @@ Each call does a bounded amount of work, and returns a cursor if there is more t
 import struct
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
-from itertools import chain
+from itertools import chain, islice
 from math import inf
 from typing import Final
 
@@ -27,11 +27,15 @@ from cluster.redis.core.ordered.pieces import (
     weight_of,
 )
 from cluster.redis.core.ordered.rows import Rows
+from cluster.redis.core.ordered.table import Row
 
 KEYS_MAX: Final = 500
 """The maximum number of keys that one call examines."""
 STEP_BYTES: Final = 1 << 20
 """A call stops reading further keys, or measuring, after this many bytes."""
+SPANS: Final = 50
+SPAN_MEMBERS: Final = 200
+"""The size of a collection is measured from this many spans of members, so small ones exactly."""
 EXPIRY_SAMPLES: Final = 8
 """The number of keys from which the mean time to live is estimated."""
 
@@ -132,22 +136,37 @@ class Snapshot:
         row = self._rows.get(layout.KEY + layout.digest_of(layout.stand_in(key)))
         return None if row is None or self._has_expired(row) else row
 
-    def first_piece(self, key: bytes, weight_max: int) -> KeyPiece | None:
-        """The beginning of a key; None if it is absent."""
+    def first_piece(self, key: bytes, weight_max: int, at: int = 0) -> KeyPiece | None:
+        """The members of a key after the first `at`, or its last one; None if it is absent."""
         row = self._row_of(key)
         if row is None:
             return None
+        piece = _piece_of(row)
+        at = max(0, min(at, piece.length - 1))
         if row[:1] == RowSortedSet.letter:
-            members = self._lowest_scores(row, weight_max)
+            members = self._by_score(row, at, weight_max)
         else:
-            members, _ = self._members(row, b"", weight_max)
-        return attrs.evolve(_piece_of(row), key=key, members=members)
+            start, _ = next(self._member_rows(row, b"", at), (b"", b"")) if at else (b"", b"")
+            members, _ = self._members(row, start, weight_max)
+        return attrs.evolve(piece, key=key, members=members, at=at)
 
-    def _lowest_scores(self, row: bytes, weight_max: int) -> list[Member]:
-        """The first members of a sorted set. Its rows by name are in the order of their digests."""
+    def collection_bytes(self, key: bytes) -> tuple[int, bool] | None:
+        """The bytes of a key's members, and whether that is an estimate; None without members."""
+        row = self._row_of(key)
+        if row is None or row[:1] not in _TYPE_NAMES or not (length := _piece_of(row).length):
+            return None
+        spans = (
+            islice(self._member_rows(row, b"", at), SPAN_MEMBERS)
+            for at in range(0, length, max(SPAN_MEMBERS, -(-length // SPANS)))
+        )
+        sizes = [len(value) for span in spans for _, value in span]
+        return sum(sizes) * length // len(sizes), len(sizes) < length
+
+    def _by_score(self, row: bytes, at: int, weight_max: int) -> list[Member]:
+        """Some members of a sorted set. Its rows by name are in the order of their digests."""
         members, left = list[Member](), weight_max
         sorted_set = RowSortedSet(self._rows, 0, _content_of(row))
-        for score, name in sorted_set.by_score(-inf, inf, is_reversed=False):
+        for score, name in sorted_set.by_score(-inf, inf, is_reversed=False, skip=at):
             left -= weight_of(member := [number_text(without_negative_zero(score)), name])
             if members and left < 0:
                 break
@@ -191,12 +210,12 @@ class Snapshot:
     def _has_expired(self, row: bytes) -> bool:
         return 0 < int(layout.HEAD.unpack_from(row)[1]) <= self._wall_ms
 
-    def _member_rows(self, row: bytes, start: bytes) -> Iterator[tuple[bytes, bytes]]:
+    def _member_rows(self, row: bytes, start: bytes, skip: int = 0) -> Iterator[Row]:
         """The members of a collection from one on: the ends of their row keys, and their rows."""
         prefix = layout.MEMBER + layout.number_bytes(layout.CONTENT.unpack(_content_of(row))[0])
         # The members of lists and streams have no names.
         prefix += b"" if row[:1] in b"lx" else layout.BY_NAME
-        for key, value in self._rows.scan(prefix + start, layout.after(prefix)):
+        for key, value in self._rows.scan(prefix + start, layout.after(prefix), skip=skip):
             yield key[len(prefix) :], value
 
     def _piece(self, row: bytes, start: bytes, at: int, weight_max: int) -> tuple[KeyPiece, bytes]:
