@@ -1,7 +1,7 @@
 """Converts the trace records that belong in the story to episodes, which have named fields."""
 
 import json
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from functools import partial
 from typing import Any, Final
 
@@ -24,7 +24,10 @@ from actors._old_phrases import code_and_subject
 from actors._vocabulary import Vocabulary
 
 STALL: Final = "stands_still"
-_INTERNAL: Final = frozenset({"origin", "code", "subject"})
+_INTERNAL: Final = frozenset({"origin", "code", "subject", "shares"})
+EVIDENCE_MAX: Final = 100
+REASONS_SHOWN: Final = 3
+NAMES_MAX: Final = 5
 
 
 @attrs.frozen(kw_only=True)
@@ -38,6 +41,9 @@ class Episode:
         times: How often a flapping problem occurred. The last time began at `last_since_s`.
         origin: The kind of its trace record.
         subject: The variable part of the phrase, such as a number.
+        evidence: The latest for each node, peers and reason. Each entry has these three, a `text`
+            for people, and the reason's own fields.
+        shares: Each node's part of `amount`, if there are several nodes.
     """
 
     since_s: float
@@ -54,6 +60,30 @@ class Episode:
     origin: str
     code: str = attrs.field(default=attrs.Factory(lambda self: self.kind, takes_self=True))
     subject: str = ""
+    evidence: list[dict[str, Any]] = attrs.field(factory=list)
+    shares: dict[str, int] = attrs.field(factory=dict)
+
+    @property
+    def why(self) -> str:
+        """The first evidence for each reason, with where it applies unless that is everywhere."""
+        first = {each["reason"]: each["text"] for each in reversed(self.evidence)}
+        reasons = dict.fromkeys(each["reason"] for each in self.evidence)
+        return "; ".join(self._qualified(first[each]) for each in [*reasons][:REASONS_SHOWN])
+
+    def _qualified(self, text: str) -> str:
+        alike = [each for each in self.evidence if each["text"] == text]
+        if len(alike) == EVIDENCE_MAX:
+            return text
+        nodes = list(dict.fromkeys(each["node"] for each in alike))
+        peers = list(dict.fromkeys(peer for each in alike for peer in each["peers"]))
+        where = [f"at {names_text(nodes)}"] if len(nodes) < len(self.nodes) else []
+        where += [f"for {names_text(peers)}"] if len(peers) < len(self.peers) else []
+        return f"{text} ({', '.join(where)})" if where else text
+
+    def evidence_with(self, later: "Episode") -> list[dict[str, Any]]:
+        """Return the evidence of a line that also includes a later episode."""
+        both = (*self.evidence, *later.evidence)
+        return [*{(x["node"], x["reason"], *x["peers"]): x for x in both}.values()][:EVIDENCE_MAX]
 
     def shifted(self, by_s: float) -> "Episode":
         """Return the episode on another clock."""
@@ -63,12 +93,28 @@ class Episode:
 
     def as_row(self) -> dict[str, Any]:
         """Return the fields that `--json` prints."""
-        return attrs.asdict(self, filter=lambda field, _: field.name not in _INTERNAL)
+        row = attrs.asdict(self, filter=lambda field, _: field.name not in _INTERNAL)
+        return row | {"why": self.why}
 
 
-def story_outcome(peers: Iterable[str] = (), subject: str = "", detail: str = "") -> str:
-    """Return the `outcome` of a decision or problem whose `type` is a code of the vocabulary."""
-    fields = {"peers": [each for each in peers if each], "subject": subject, "detail": detail}
+def names_text(names: list[str], separator: str = ",") -> str:
+    """List the first few names."""
+    text = separator.join(names[:NAMES_MAX])
+    return text if len(names) <= NAMES_MAX else f"{text} and {len(names) - NAMES_MAX} more"
+
+
+def story_outcome(
+    peers: Iterable[str] = (),
+    subject: str = "",
+    detail: str = "",
+    evidence: Mapping[str, Any] | None = None,
+) -> str:
+    """Return the `outcome` of a decision or problem whose `type` is a code of the vocabulary.
+
+    `evidence` has a code as its `reason`, a sentence as its `text`, and any other JSON fields.
+    """
+    named = [each for each in peers if each]
+    fields = {"peers": named, "subject": subject, "detail": detail, "evidence": evidence}
     return json.dumps({name: value for name, value in fields.items() if value})
 
 
@@ -88,16 +134,20 @@ def episode_of(node: str, record: Record, vocabulary: Vocabulary) -> Episode:
     since_s = until_s - record[TOOK]
     if origin == "note":
         return episode(since_s=since_s, until_s=until_s, kind=STALL, what="stands still")
-    fields = _named_fields(record, vocabulary) or _old_fields(record, since_s)
+    fields = _named_fields(node, record, vocabulary) or _old_fields(record, since_s)
     return episode(since_s=since_s, until_s=until_s, amount=record[BYTES], **fields)
 
 
-def _named_fields(record: Record, vocabulary: Vocabulary) -> dict[str, Any] | None:
+def _named_fields(node: str, record: Record, vocabulary: Vocabulary) -> dict[str, Any] | None:
     """Decode a record that has a code and a `story_outcome`; None if it has not."""
     try:
         fields = {"peers": [], "subject": "", "detail": ""} | json.loads(record[OUTCOME])
         peers = list(map(str, fields["peers"]))
-    except ValueError, TypeError, RecursionError:
+        evidence = [
+            x | {"node": node, "peers": peers, "reason": str(x["reason"]), "text": str(x["text"])}
+            for x in filter(None, [fields.get("evidence")])
+        ]
+    except ValueError, TypeError, KeyError, RecursionError:
         return None
     code, subject = record[TYPE], str(fields["subject"])
     term = vocabulary.term(code)
@@ -108,6 +158,7 @@ def _named_fields(record: Record, vocabulary: Vocabulary) -> dict[str, Any] | No
         "subject": subject,
         "peers": peers,
         "detail": str(fields["detail"]),
+        "evidence": evidence,
     }
 
 

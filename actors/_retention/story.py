@@ -160,6 +160,7 @@ def _merged(earlier: Episode, later: Episode) -> Episode:
         later,
         since_s=min(earlier.since_s, later.since_s),
         amount=earlier.amount + later.amount,
+        evidence=earlier.evidence_with(later),
         times=earlier.times + later.times - 1 + has_returned,
         last_since_s=later.last_since_s or last_since_s,
     )

@@ -51,7 +51,8 @@ def _steps_and_decisions(call: CallStructure) -> list[_ShownStep]:
     steps = _steps(call)
     for each in call.decisions:
         episode = episode_of(each.place, attrs.astuple(each.record), call.vocabulary)
-        steps.append(_ShownStep(1, each.end_s, each, f"{episode.what} {','.join(episode.peers)}"))
+        text = ": ".join(filter(None, (f"{episode.what} {','.join(episode.peers)}", episode.why)))
+        steps.append(_ShownStep(1, each.end_s, each, text))
     return steps
 
 

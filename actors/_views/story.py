@@ -8,14 +8,14 @@ import datetime as dt
 import json
 import math
 import sys
-from collections import defaultdict, deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Final
 
 import attrs
 
-from actors._episodes import STALL, Episode, episode_of
+from actors._episodes import STALL, Episode, episode_of, names_text
 from actors._fields import STORY_GAP_S, is_in_story
 from actors._retention.story import KeptStory
 from actors._trace import Kind, TraceRecord
@@ -26,7 +26,6 @@ from actors._vocabulary import Term, Vocabulary
 
 LINES: Final = 50
 EPISODES_MAX: Final = 100_000
-NAMES_MAX: Final = 5
 NODES_GAP_S: Final = 0.5  # nodes that start or end further apart get separate lines
 HEADINGS: Final = ("since", "for s", "nodes", "actor", "decision")
 
@@ -111,8 +110,14 @@ def _joined(line: Episode, other: Episode) -> Episode:
         nodes=list(dict.fromkeys(line.nodes + other.nodes)),
         peers=list(dict.fromkeys(line.peers + other.peers)),
         amount=line.amount + other.amount,
+        evidence=line.evidence_with(other),
+        shares=_shares(line) + _shares(other),
         last_since_s=line.last_since_s and max(line.last_since_s, other.last_since_s or 0.0),
     )
+
+
+def _shares(episode: Episode) -> Counter[str]:
+    return Counter(episode.shares or {episode.nodes[0]: episode.amount})
 
 
 def gather(
@@ -216,24 +221,24 @@ def episode_lines(episodes: Sequence[Episode]) -> Iterator[str]:
 
 
 def _row(episode: Episode) -> tuple[str, ...]:
-    sentence = f"{episode.what} {_names_text(episode.peers)}".rstrip()
+    sentence = f"{episode.what} {names_text(episode.peers)}".rstrip()
     sentence += f": {episode.amount:,}" if episode.amount else ""
+    if len(episode.shares) > 1:
+        shares = [f"{amount:,} at {node}" for node, amount in episode.shares.items()]
+        sentence += f" ({names_text(shares, ', ')})"
     if episode.last_since_s is not None:
         last = time_text(episode.last_since_s)[:-3]
         sentence += f", {episode.times:,} separate times in this span, the last at {last}"
+    if why := episode.why:
+        sentence += f"{';' if episode.amount else ':'} {why}"
     length_s = round(episode.until_s - episode.since_s, 1)
     return (
         time_text(episode.since_s)[:-3],
         f"{length_s:.1f}" if length_s else "",
-        printable(_names_text(episode.nodes)),
+        printable(names_text(episode.nodes)),
         printable(episode.actor or "-"),
         printable(f"{sentence} ({episode.detail})" if episode.detail else sentence),
     )
-
-
-def _names_text(names: Sequence[str]) -> str:
-    text = ",".join(names[:NAMES_MAX])
-    return text if len(names) <= NAMES_MAX else f"{text} and {len(names) - NAMES_MAX} more"
 
 
 def _day_text(wall_s: float) -> str:

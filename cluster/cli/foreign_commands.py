@@ -29,7 +29,7 @@ _SAME: Final = {
     "plan leave NODE": "leave decommission",
     "plan remove NODE": "remove forget",
     "sync": "repair",
-    "trace FILE": "traces actors",
+    "trace FILE": "traces",
     "chaos run SCENARIO": "simulate scenario",
     "bench": "benchmark",
     "token NAME": "auth acl",

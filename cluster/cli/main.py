@@ -46,6 +46,7 @@ MODULES: Final[Mapping[str, Sequence[str]]] = {
     "doctor": ("doctor", "acknowledge-loss"),
     "top": ("top",),
     "story": ("story",),
+    "actors": ("actors",),
     "activity": ("clients", "hot-keys", "large-keys", "slow-requests"),
     "sync": ("sync",),
     "fault": ("fault",),

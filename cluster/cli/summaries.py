@@ -32,6 +32,7 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
         "status": "show the status of every member",
         "doctor": "diagnose problems and suggest fixes",
         "story": "print a timeline of recent cluster events",
+        "actors": "show the actors of each member and their mailboxes, or the state of one actor",
         "top": "watch requests, latency, load, memory, queues, clients and hot keys",
         "ring": "show how the keys are distributed over the members",
         "replicas": "show the version of a key at each of its replicas",

@@ -11,6 +11,7 @@ import attrs
 from actors import Context, Ref
 from actors.calls import story_outcome
 from actors.tracing import Kind, TraceLog
+from cluster.core.evidence import Evidence, Reason
 from cluster.services.timer import Timer
 from cluster.services.vocabulary import Decision, ProblemCode
 
@@ -29,17 +30,31 @@ class StoryEntry:
     peers: Sequence[str] = ()
     amount: int = 0
     subject: str = ""
+    why: Evidence | None = None
 
 
 @attrs.frozen
 class NodeProblem:
-    """A current problem, with the evidence in `detail`. `lasted_s` is 0 if it is unknown."""
+    """A current problem, with the evidence in `detail`. `lasted_s` is 0 if it is unknown.
+
+    `subject` completes its phrase, `amount` counts the items involved, and `ago_s` is the time
+    since it ended.
+    """
 
     problem: ProblemCode
     detail: str
     peers: Sequence[str] = ()
     actor: str = ""
     lasted_s: float = 0.0
+    subject: str = ""
+    amount: int = 0
+    ago_s: float = 0.0
+
+
+def decision_outcome(peers: Iterable[str], subject: str = "", why: Evidence | None = None) -> str:
+    """Return the `outcome` of a decision's trace record."""
+    evidence = {"reason": why.reason.name.lower(), "text": why.text, **why.fields} if why else None
+    return story_outcome(peers, subject, evidence=evidence)
 
 
 def record_decision(
@@ -51,18 +66,27 @@ def record_decision(
     *,
     subject: str = "",
     ago: float = 0.0,
+    why: Evidence | None = None,
 ) -> None:
     """Trace an infrequent decision of an actor or path. Use `DecisionSums` for frequent ones."""
     path = actor if isinstance(actor, str) else actor.path
-    outcome = story_outcome(peers, subject)
+    outcome = decision_outcome(peers, subject, why)
     trace.add(Kind.DECISION.value, path, decision.code, outcome=outcome, bytes=amount, ago=ago)
 
 
 def record_problem(trace: TraceLog, found: NodeProblem) -> None:
     """Trace a current problem. Repeat this while it lasts; the story merges the records."""
     path = f"/{trace.node}/{found.actor}".rstrip("/")
-    outcome = story_outcome(found.peers, detail=found.detail)
-    trace.add(Kind.PROBLEM.value, path, found.problem.code, outcome=outcome, took=found.lasted_s)
+    outcome = story_outcome(found.peers, found.subject, found.detail)
+    trace.add(
+        Kind.PROBLEM.value,
+        path,
+        found.problem.code,
+        outcome=outcome,
+        took=found.lasted_s,
+        ago=found.ago_s,
+        bytes=found.amount,
+    )
 
 
 @attrs.frozen
@@ -72,10 +96,11 @@ class SumsDue:
 
 @attrs.define
 class _Sum:
-    """A decision's total amount since it was last traced, and the time of its latest repeat."""
+    """A decision's total amount since it was last traced, and its latest time and evidence."""
 
     amount: int = 0
     last_at: float = 0.0
+    why: Evidence | None = None
 
 
 class DecisionSums:
@@ -87,23 +112,31 @@ class DecisionSums:
     def __init__(self, trace: TraceLog) -> None:
         self._trace: Final = trace
         self._timer: Final = Timer(SumsDue())
-        self._sums: Final[dict[tuple[Decision, str, str], _Sum]] = {}
-        """The sums by decision, peer and subject. `_timer` is set whenever there are any."""
+        self._sums: Final[dict[tuple[Decision, str, str, Reason | None], _Sum]] = {}
+        """The sums by decision, peer, subject and reason. `_timer` is set while there are any."""
 
     def add(
-        self, ctx: Context[SumsDue], decision: Decision, peer: str, amount: int, subject: str = ""
+        self,
+        ctx: Context[SumsDue],
+        decision: Decision,
+        peer: str,
+        amount: int,
+        subject: str = "",
+        *,
+        why: Evidence | None = None,
     ) -> None:
         """Trace a new decision, or add a repeat to its sum. An amount of 0 is ignored."""
         if not amount:
             return
-        if repeats := self._sums.get((decision, peer, subject)):
+        key = decision, peer, subject, why.reason if why else None
+        if repeats := self._sums.get(key):
             repeats.amount += amount
-            repeats.last_at = ctx.now()
+            repeats.last_at, repeats.why = ctx.now(), why
             return
         if not self._sums:
             self._timer.restart(ctx, SUM_INTERVAL_S)
-        self._sums[decision, peer, subject] = _Sum()
-        record_decision(self._trace, ctx, decision, [peer], amount, subject=subject)
+        self._sums[key] = _Sum()
+        record_decision(self._trace, ctx, decision, [peer], amount, subject=subject, why=why)
 
     def on_due(self, ctx: Context[SumsDue]) -> None:
         """Record the sums, and forget the decisions that were not repeated."""
@@ -115,10 +148,10 @@ class DecisionSums:
 
     def flush(self, ctx: Context[Never]) -> None:
         """Trace the sums immediately, for example when the work that they count has finished."""
-        for (decision, peer, subject), repeats in self._sums.items():
+        for (decision, peer, subject, _), repeats in self._sums.items():
             if repeats.amount:
-                ago = ctx.now() - repeats.last_at
+                amount, ago, why = repeats.amount, ctx.now() - repeats.last_at, repeats.why
                 record_decision(
-                    self._trace, ctx, decision, [peer], repeats.amount, subject=subject, ago=ago
+                    self._trace, ctx, decision, [peer], amount, subject=subject, ago=ago, why=why
                 )
                 repeats.amount = 0

@@ -13,6 +13,7 @@ from actors import Ref
 from cluster.core.journal.flushes import ChangesSaved, ChangesToSave, JournalQuestion
 from cluster.core.telemetry.slow_requests import SlowRequest
 from cluster.services.messages.anti_entropy import Burst, DigestHeard, MarkDirty, SyncNow
+from cluster.services.messages.describe import Describe
 from cluster.services.messages.failure_detector import (
     DegradedAlone,
     ForgetMember,
@@ -144,6 +145,7 @@ ToRingKeeper: TypeAlias = (
     | ReturnToRing
     | CancelChange
     | WaitRingHeard
+    | Describe
 )
 
 ToReplicator: TypeAlias = (
@@ -192,6 +194,7 @@ ToReplicator: TypeAlias = (
     | GetReplicatorStatistics
     | AcknowledgeLoss
     | WaitIdle
+    | Describe
 )
 
 ToHintQueue: TypeAlias = (
@@ -202,6 +205,7 @@ ToHintQueue: TypeAlias = (
     | Delivered
     | GetHints
     | WaitDrained
+    | Describe
     | Republish[HintsHeld]
 )
 
@@ -215,6 +219,7 @@ ToFailureDetector: TypeAlias = (
     | PeerProgress
     | Leave
     | IsDegraded
+    | Describe
     | Republish[MemberVerdict]
 )
 
@@ -230,6 +235,7 @@ ToAntiEntropy: TypeAlias = (
     | UncertainWrites
     | Burst
     | SyncNow
+    | Describe
 )
 
 ToRebalancer: TypeAlias = (
@@ -240,6 +246,7 @@ ToRebalancer: TypeAlias = (
     | RootsFound
     | PageMerged
     | PartitionsJudged
+    | Describe
 )
 
 # --------------------------------------------------------------------------- the other actors

@@ -98,5 +98,11 @@ class NodeContext:
         self.happened(kind, (peer or self.node_id) if subject is None else subject, text)
         for each in decisions:
             record_decision(
-                self.trace, actor, each.decision, each.peers, each.amount, subject=each.subject
+                self.trace,
+                actor,
+                each.decision,
+                each.peers,
+                each.amount,
+                subject=each.subject,
+                why=each.why,
             )

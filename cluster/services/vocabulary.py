@@ -115,6 +115,7 @@ class Decision(enum.Enum):
     CONVERTS_DATABASE = "converts_database", Term("converts the pages of database {} to a log")
     # Transfers and recovery
     PULL_STARTED = "begins_to_pull_partitions", Term("begins to pull partitions")
+    CHECK_STARTED = "begins_to_check_partitions", Term("begins to check partitions that it keeps")
     PULL_REFUSED = "refuses_to_pull_partitions", Term("refuses to pull partitions (--no-rebalance)")
     RECORDS_PULLED = "pulls_records_from", Term("pulls records from")
     MERGE_FAILED = "cannot_merge_pages_of", Term("cannot merge pages of")

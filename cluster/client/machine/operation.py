@@ -41,7 +41,7 @@ Request = ClientRequest | ControlRequest
 
 
 QUESTIONS: Final = frozenset((
-    "actors", "busiest_clients", "channels", "clients", "config", "databases", "events",
+    "actor", "actors", "busiest_clients", "channels", "clients", "config", "databases", "events",
     "evictions", "hints", "hints_drained", "hot_keys", "key_counts", "keys", "large_keys",
     "large_writes", "latency", "members", "merkle", "overview", "partitions", "plan", "queues",
     "record", "report", "ring", "sequence", "slow_requests", "stats", "status", "story", "trace",

@@ -39,7 +39,9 @@ import attrs
 
 from cluster.core.anti_entropy.comparison import COMPARED
 from cluster.core.backoff import ExponentialBackoff
+from cluster.core.evidence import Field
 from cluster.core.progress import STALL_S
+from cluster.core.snapshot import Snapshot, Table
 from cluster.core.types import BootId, NodeId
 
 SESSIONS_MAX: Final = 2
@@ -263,6 +265,27 @@ class RepairSchedule:
     def longest_gap_s(self, now: float) -> float:
         """Return the longest time since the last comparison with any reachable peer, in seconds."""
         return max((now - peer.compared_at for peer in self._peers.values()), default=0.0)
+
+    def describe(self, now: float) -> Snapshot:
+        """Describe the next comparisons in order, after the unreachable peers that have marks."""
+        nodes = sorted(self._peers, key=lambda node: self._peers[node].due_at)
+        nodes = [*sorted(self._marks_of_unreachable), *nodes]
+        facts = {"interval_s": self._interval_s, "write_burst": self.in_burst}
+        return Snapshot.of(facts, peers=Table.of((self._row(x, now) for x in nodes), len(nodes)))
+
+    def _row(self, node: NodeId, now: float) -> dict[str, Field]:
+        peer = self._peers.get(node)
+        state = "waiting for hints" if self._hinted(node) else "scheduled"
+        if peer is None or peer.in_session:
+            state = "comparing" if peer else "unreachable"
+        return {
+            "peer": node,
+            "state": state,
+            "next_in_s": max(0.0, peer.due_at - now) if peer and not peer.in_session else None,
+            "waited_s": now - peer.compared_at if peer else None,
+            "marked": len(peer.marked if peer else self._marks_of_unreachable[node]),
+            "failures": peer.failures if peer else None,
+        }
 
     # ------------------------------------------------------------------ checks
 

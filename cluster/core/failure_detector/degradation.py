@@ -8,6 +8,7 @@ peer from one that it fails to reach. It therefore takes the number of running p
 from math import inf
 from typing import Final
 
+from cluster.core.evidence import Evidence, Reason
 from cluster.core.failure_detector.members import Members, ObservedState
 from cluster.core.failure_detector.probes import Probes
 from cluster.core.types import NodeId
@@ -32,12 +33,20 @@ class Degradation:
         self._probes: Final = probes
         self._late_at: dict[NodeId, float] = {}
         self._until = -inf
+        self._late: tuple[NodeId, ...] = ()
+        """The peers that counted as evidence when `_until` was last extended."""
         self.reported_peers = 0
         """The number of running peers according to the last `Ack`, including its sender."""
 
     def holds_at(self, own_now: float) -> bool:
         """Return whether this node counts as degraded."""
         return own_now < self._until
+
+    def evidence(self, own_now: float) -> Evidence:
+        """Return why this node counts as degraded, or why it does not."""
+        if self.holds_at(own_now):
+            return Reason.PEERS_LATE.given(late=self._late)
+        return Reason.PEERS_PROMPT.given(running=self._members.count - 1)
 
     def note_late(self, node_id: NodeId, own_now: float) -> None:
         """Record a late answer."""
@@ -59,8 +68,9 @@ class Degradation:
         expiries = [self._evidence_until(node, own_now) for node in in_touch]
         expiries += [own_now + OUT_OF_TOUCH_S] * (running - len(in_touch))
         needed = max(WITNESSES_MIN, running // 2 + 1)
-        if running >= needed:
-            self._until = max(self._until, sorted(expiries)[-needed])
+        if running >= needed and (until := sorted(expiries)[-needed]) > self._until:
+            prompt = {node for node in in_touch if self._evidence_until(node, own_now) <= own_now}
+            self._until, self._late = until, tuple(sorted(self._members.known.keys() - prompt))
 
     def _evidence_until(self, node_id: NodeId, own_now: float) -> float:
         """Return the time until which a peer that is in touch counts as evidence.

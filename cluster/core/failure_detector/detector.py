@@ -34,6 +34,7 @@ from typing import Any, Final
 
 import attrs
 
+from cluster.core.evidence import Evidence
 from cluster.core.failure_detector.lifeguard import LATE_S, PAUSE_S, OwnTime
 from cluster.core.failure_detector.members import (
     KnownMember,
@@ -56,6 +57,7 @@ from cluster.core.messages.swim import (
     SwimMessage,
     precedence,
 )
+from cluster.core.snapshot import Snapshot, Table
 from cluster.core.types import BootId, NodeId
 
 SYNC_INTERVAL_S: Final = 30.0
@@ -143,6 +145,23 @@ class Swim:
     def counters(self) -> SwimCounters:
         """Event counts since startup."""
         return self.members.counters
+
+    def describe(self, now: float) -> Snapshot:
+        """Describe the members, beginning with those that are not in touch."""
+        own_now, health = self._clock.peek(now), self.members.health
+        known = sorted(self.members.known.values(), key=lambda x: (x.in_touch, x.node_id))
+        facts = {
+            "next_probe_in_s": max(0.0, self._next_probe - own_now),
+            "probe_timeout_s": self._settings.probe_timeout_s * health.timeout_factor,
+            "health_score": health.score,
+            "redirects_clients": self._prober.degradation.holds_at(own_now),
+        }
+        rows = (self._prober.describe(each, own_now) for each in known)
+        return Snapshot.of(facts, members=Table.of(rows, len(known)))
+
+    def health_evidence(self, now: float) -> Evidence:
+        """Return the evidence for `is_degraded` in the last output."""
+        return self._prober.degradation.evidence(self._clock.peek(now))
 
     # ------------------------------------------------------------------ events
 

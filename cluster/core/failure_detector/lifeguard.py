@@ -90,6 +90,10 @@ class OwnTime:
         self._own = max(self._own, now - self._lost_s)
         return self._own, _ON_TIME
 
+    def peek(self, now: float) -> float:
+        """Return the time on this clock, without accounting for a stall."""
+        return max(self._own, min(now, self._due) - self._lost_s)
+
     def sleep_until(self, wake_at: float) -> float:
         """Record the next wake-up time, given on this clock, and convert it to the real clock."""
         self._own_due = max(wake_at, self._own)

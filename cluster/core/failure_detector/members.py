@@ -31,6 +31,7 @@ from typing import Final
 import attrs
 import xxhash
 
+from cluster.core.evidence import Evidence, Reason, ms
 from cluster.core.failure_detector.dissemination import GossipQueue
 from cluster.core.failure_detector.lifeguard import LocalHealth, Suspicion, shortest_suspicion_s
 from cluster.core.membership.peer_directory import BOOT_SLACK_MS
@@ -140,6 +141,8 @@ class KnownMember:
     """The member's latest boot in which it has announced that it runs a failure detector."""
     told: tuple[BootId, ObservedState] | None = None
     """The boot and state in the last verdict about the member; None if there was no verdict yet."""
+    evidence: Evidence | None = None
+    """The evidence for that verdict, or from the latest failed probe that confirmed it."""
 
     @property
     def gone(self) -> bool:
@@ -162,6 +165,11 @@ class KnownMember:
         if self.state is MemberState.ALIVE or self.trusted_until is not None:
             return ObservedState.ALIVE if self.answers else ObservedState.UNREACHABLE
         return _OBSERVED_STATES[self.state]
+
+    @property
+    def accusers(self) -> tuple[NodeId, ...]:
+        """The first nodes that have suspected the member; empty unless it is a suspect."""
+        return tuple(self.suspicion.accusers) if self.suspicion else ()
 
     def news(self) -> SwimUpdate:
         """Return the current update about the member."""
@@ -254,7 +262,7 @@ class Members:
             self.order.insert(self._rng.randint(0, len(self.order)), node_id)
             self.version += 1
         elif boot > member.boot:
-            self._set(member, boot, counter=0, state=MemberState.ALIVE)
+            self._set(member, boot, 0, MemberState.ALIVE, _started(boot))
         return member
 
     def met(self, node_id: NodeId, boot: BootId, counter: int | None = None) -> KnownMember | None:
@@ -282,22 +290,25 @@ class Members:
         if boot != member.boot:
             # A later boot means that the member has restarted. An earlier one means that the known
             # boot came from incorrect gossip, since this node never saw it directly.
-            self._set(member, boot, counter or 0, MemberState.ALIVE)
+            self._set(member, boot, counter or 0, MemberState.ALIVE, _started(boot))
         elif counter is not None and counter > member.counter:
-            self._set(member, boot, counter, MemberState.ALIVE)
+            refuted = Reason.REFUTED.given(refutations=counter)
+            self._set(member, boot, counter, MemberState.ALIVE, refuted)
         return member
 
-    def answered(self, member: KnownMember) -> None:
+    def answered(self, member: KnownMember, took_s: float) -> None:
         """Note that a member has answered this node's probe."""
         member.answers = True
-        self._add_verdict(member)
+        self._add_verdict(member, Reason.ANSWERED.given(took_ms=ms(took_s)))
 
-    def unanswered(self, member: KnownMember) -> None:
+    def unanswered(self, member: KnownMember, evidence: Evidence) -> None:
         """Note that a member did not answer this node, though other nodes can reach it."""
         member.answers = False
-        self._add_verdict(member)
+        self._add_verdict(member, evidence)
+        if member.observed_state is ObservedState.UNREACHABLE:
+            member.evidence = evidence  # the verdict may date from a refutation
 
-    def declare_suspect(self, member: KnownMember, now: float) -> None:
+    def declare_suspect(self, member: KnownMember, now: float, evidence: Evidence) -> None:
         """Suspect a member that neither this node nor its helpers could reach."""
         member.answers = False
         if member.gone:
@@ -306,18 +317,24 @@ class Members:
         accusation = attrs.evolve(member.news(), state=MemberState.SUSPECT, by=self.node_id)
         if member.state is MemberState.SUSPECT:
             self._confirm(member, accusation)
-            self.distrust(member)
+            self.distrust(member, evidence)
+            member.evidence = evidence
         else:
-            self._apply(member, accusation, now)
+            self._apply(member, accusation, now, evidence)
 
-    def distrust(self, member: KnownMember) -> None:
-        """Stop counting a suspect as alive."""
+    def distrust(self, member: KnownMember, evidence: Evidence | None = None) -> None:
+        """Stop counting a suspect as alive. By default, its accusers are the evidence."""
         member.trusted_until = None
-        self._add_verdict(member)
+        self._add_verdict(member, evidence or Reason.ACCUSED.given(accusers=member.accusers))
 
     def declare_dead(self, member: KnownMember, now: float) -> None:
         """Declare a suspect dead, because it has not refuted the suspicion in time."""
-        self._apply(member, attrs.evolve(member.news(), state=MemberState.DEAD, by=""), now)
+        assert member.suspicion is not None, "every suspect has one"
+        waited_ms = ms(now - member.suspicion.began)
+        evidence = Reason.NOT_REFUTED.given(accusers=member.accusers, waited_ms=waited_ms)
+        self._apply(
+            member, attrs.evolve(member.news(), state=MemberState.DEAD, by=""), now, evidence
+        )
 
     def forget(self, node_id: NodeId) -> None:
         """Remove a member that owned nothing and is not expected to return."""
@@ -351,9 +368,11 @@ class Members:
         if news.state is MemberState.SUSPECT and not news.by:
             news = attrs.evolve(news, by=sender)
         if precedence(news) > precedence(member.news()):
-            self._apply(member, news, now, trusted_until)
+            evidence = Reason.REPORTED.given(sender=sender)
             if news.state is MemberState.SUSPECT:
+                evidence = Reason.ACCUSED.given(accusers=(news.by,))
                 self.accused.append(member.node_id)
+            self._apply(member, news, now, evidence, trusted_until)
         elif precedence(news) == precedence(member.news()):
             self._confirm(member, news)
 
@@ -400,9 +419,14 @@ class Members:
     # ------------------------------------------------------------------ state changes
 
     def _apply(
-        self, member: KnownMember, news: SwimUpdate, now: float, trusted_until: float | None = None
+        self,
+        member: KnownMember,
+        news: SwimUpdate,
+        now: float,
+        evidence: Evidence,
+        trusted_until: float | None = None,
     ) -> None:
-        self._set(member, news.boot, news.counter, news.state, trusted_until)
+        self._set(member, news.boot, news.counter, news.state, evidence, trusted_until)
         if news.state is MemberState.SUSPECT:
             shortest_s = shortest_suspicion_s(self.count, self.settings.probe_interval_s)
             member.suspicion = Suspicion(now, shortest_s, self.count, {news.by: None})
@@ -421,6 +445,7 @@ class Members:
         boot: BootId,
         counter: int,
         state: MemberState,
+        evidence: Evidence,
         trusted_until: float | None = None,
     ) -> None:
         """Set and report a member's state, and end any suspicion. Only `ALIVE` is gossiped here."""
@@ -436,12 +461,16 @@ class Members:
         self.version += 1
         if state is MemberState.ALIVE:
             self.gossip_queue.add(member.news())
-        self._add_verdict(member)
+        self._add_verdict(member, evidence)
 
-    def _add_verdict(self, member: KnownMember) -> None:
+    def _add_verdict(self, member: KnownMember, evidence: Evidence) -> None:
         """Add a verdict if the member's boot or state has changed since the last verdict."""
         observed = member.observed_state
         if member.told != (member.boot, observed):
-            member.told = (member.boot, observed)
+            member.told, member.evidence = (member.boot, observed), evidence
             verdict = MemberChange(member.node_id, member.boot, member.counter, observed)
             self.verdicts[member.node_id] = verdict
+
+
+def _started(boot: BootId) -> Evidence:
+    return Reason.STARTED.given(boot=f"{boot:016x}")

@@ -9,6 +9,7 @@ import random
 from typing import Final
 
 from cluster.core.distance import RoundTrips
+from cluster.core.evidence import Field
 from cluster.core.failure_detector.degradation import Degradation
 from cluster.core.failure_detector.members import KnownMember, Members, SwimSettings
 from cluster.core.failure_detector.probes import MemberProbe, Probes
@@ -70,6 +71,19 @@ class Prober:
     def wake_at(self) -> float | None:
         """The next deadline of any probe; None if no probe is in progress."""
         return self._probes.wake_at
+
+    def describe(self, member: KnownMember, own_now: float) -> dict[str, Field]:
+        """Return a member's row in the detector's snapshot."""
+        answered_at, probe = self._answered_at.get(member.node_id), self._probes.of(member.node_id)
+        return {
+            "member": member.node_id,
+            "state": member.observed_state.value,
+            "connected": member.linked,
+            "last_answer_s": None if answered_at is None else own_now - answered_at,
+            "probe_ends_in_s": max(0.0, probe.ends_at - own_now) if probe else None,
+            "dead_in_s": max(0.0, member.suspicion.ends_at - own_now) if member.suspicion else None,
+            "why": member.evidence.text if member.evidence else None,
+        }
 
     # ------------------------------------------------------------------ choosing members
 
@@ -238,12 +252,13 @@ class Prober:
         members.counters.probes_failed += 1
         if not all(probe.helpers.values()):  # a helper was silent, too
             members.health.worsen()
-        if probe.seen_by_others:
+        evidence = probe.evidence(is_linked=member.linked)
+        if probe.reached_by:
             members.counters.probes_indirect += 1
-            members.unanswered(member)
+            members.unanswered(member, evidence)
             self.reached_indirectly.append(member.node_id)
         elif member.can_refute:
-            members.declare_suspect(member, own_now)
+            members.declare_suspect(member, own_now, evidence)
         self.degradation.review(own_now)
 
     # ------------------------------------------------------------------ answers
@@ -265,7 +280,7 @@ class Prober:
         self._answered_in[member.node_id] = member.boot
         self._members.counters.probes_answered += 1
         self._members.health.improve()
-        self._members.answered(member)
+        self._members.answered(member, own_now - probe.began)
 
     def _note_round_trip(self, node_id: NodeId, took_s: float) -> None:
         if self._round_trips.setdefault(node_id, RoundTrips()).observe(took_s):
@@ -289,7 +304,7 @@ class Prober:
         if probe is None or probe.target != ack.target or helper.node_id not in probe.helpers:
             return
         probe.helpers[helper.node_id] = True
-        probe.seen_by_others = True
+        probe.reached_by += (helper.node_id,)
         news = SwimUpdate(ack.target, ack.boot, ack.target_counter, MemberState.ALIVE)
         self._members.hear(news, helper.node_id, own_now, wall_ms)
 

@@ -16,6 +16,7 @@ from typing import Final
 
 import attrs
 
+from cluster.core.evidence import Evidence, Reason, ms
 from cluster.core.types import BootId, NodeId
 
 PINGS_PER_TIMEOUT: Final = 3
@@ -41,7 +42,8 @@ class MemberProbe:
     asked: bool = False
     helpers: dict[NodeId, bool] = attrs.field(factory=dict)
     """Members that were asked for help, and whether each has replied."""
-    seen_by_others: bool = False
+    reached_by: tuple[NodeId, ...] = ()
+    """The helpers that the member has answered."""
     is_behind_transfer: bool = False
     """Whether a large message to or from the member has made progress during this probe."""
     spans_connections: bool = False
@@ -61,6 +63,21 @@ class MemberProbe:
     def was_repeated_by(self, now: float) -> bool:
         """Return whether the second ping was due by `now`."""
         return now >= self.began + self.timeout_s / PINGS_PER_TIMEOUT
+
+    def evidence(self, *, is_linked: bool) -> Evidence:
+        """Describe the outcome of a probe that has failed."""
+        helpers = self.reached_by or tuple(node for node, said in self.helpers.items() if said)
+        if self.reached_by:
+            reason = Reason.REACHED_INDIRECTLY
+        elif helpers:
+            reason = Reason.PROBE_FAILED if is_linked else Reason.LINK_DOWN
+        else:
+            reason = Reason.HELPERS_SILENT if self.helpers else Reason.NO_HELPERS
+        return reason.given(
+            timeout_ms=ms(self.timeout_s),
+            waited_ms=ms(self.ends_at - self.began),
+            helpers=tuple(sorted(set(helpers or self.helpers))),
+        )
 
     def pinged(self, now: float) -> None:
         """Schedule the next ping."""

@@ -20,11 +20,13 @@ from typing import Final
 
 import attrs
 
+from cluster.core.evidence import Evidence, Field, Reason
 from cluster.core.hint_queue.pace import WINDOW_MAX, ReplayPace
 from cluster.core.hint_queue.store import HintBatch, HintLedger, HintLimits, HintStore
 from cluster.core.messages.operations import FailureCode
 from cluster.core.progress import ResendTimer
 from cluster.core.ring.ring import RingView
+from cluster.core.snapshot import Snapshot, Table
 from cluster.core.types import VALUE_BYTES_MAX, NodeId, partition_of, partition_shift
 
 DELIVERY_S: Final = 2.0
@@ -54,6 +56,14 @@ GONE: Final = "gone"
 MAILBOX: Final = "mailbox"
 CRASHED: Final = "crashed"
 """Reasons for dropping hints, in addition to the limits in `store`."""
+
+_DROP_REASONS: Final = {
+    REFUSED: Reason.HINTS_REFUSED,
+    NO_OWNER: Reason.NO_KEEPER,
+    GONE: Reason.RECORDS_GONE,
+    MAILBOX: Reason.MAILBOX_FULL,
+    CRASHED: Reason.ACTOR_CRASHED,
+}
 
 _ALL_PEERS: Final = ""
 
@@ -155,6 +165,7 @@ class HintedHandoff:
         self._node_id: Final = node_id
         self._partitions: Final = partitions
         self._shift: Final = partition_shift(partitions)
+        self._limits: Final = limits
         self._ttl_s: Final = limits.ttl_s
         self._window_max: Final = window_max
         self._ledger: Final = ledger
@@ -286,7 +297,7 @@ class HintedHandoff:
                 self._count_dropped(node, REFUSED, self._store.done(node, taken))
                 self._mark(node, taken.hints)
             if pace is not None:
-                pace.failed(now)
+                pace.failed(now, FailureCode(failure).name.lower())
         else:
             self._on_acked(node, taken, keys)
             if pace is not None:
@@ -437,3 +448,53 @@ class HintedHandoff:
         return max(
             (pace.eta_s(self.count_of(node)) for node, pace in self._paces.items()), default=0.0
         )
+
+    def describe(self, now: float) -> Snapshot:
+        """Describe the hints for each peer and their replay, the oldest first."""
+        oldest = sorted(self._store.oldest())
+        rows = (self._row(node, now - since, now) for since, node, _ in oldest)
+        facts = {"hints": self.count, "memory_bytes": self.size_bytes}
+        return Snapshot.of(facts, peers=Table.of(rows, len(oldest)))
+
+    def _row(self, node: NodeId, age_s: float, now: float) -> dict[str, Field]:
+        pace, is_sending = self._paces.get(node), node in self._batches
+        if pace is None:
+            replay = f"{RESUME_S:g} s after {node} is reachable again"
+        elif pace.failure:
+            replay = f"retrying after a failed batch ({pace.failure})"
+        else:
+            replay = "in progress" if is_sending or pace.hint_s else "about to begin"
+        return {
+            "peer": node,
+            "hints": self.count_of(node),
+            "oldest_s": age_s,
+            "expires_in_s": max(0.0, self._ttl_s - age_s),
+            "next_batch_in_s": max(0.0, pace.next_at - now) if pace else None,
+            "done_in_s": pace.eta_s(self.count_of(node)) if pace and pace.hint_s else None,
+            "replay": replay,
+        }
+
+    # ------------------------------------------------------------------ evidence
+
+    def why_kept(self, node: NodeId) -> Evidence:
+        """Return why a peer needs hints."""
+        if node in self._paces:
+            return Reason.UNACKNOWLEDGED.given()
+        return Reason.AWAITS_RETURN.given(ttl_s=self._ttl_s)
+
+    def why_failed(self, node: NodeId) -> Evidence:
+        """Return why the last batch for a peer failed."""
+        if (pace := self._paces.get(node)) is None:
+            return Reason.UNREACHABLE.given()
+        failure = pace.failure or "reconnected"  # a new connection has replaced the pace
+        return Reason.DELIVERY_FAILED.given(failure=failure, left=self.count_of(node))
+
+    def why_dropped(self, cause: str) -> Evidence:
+        """Return the evidence for one of the causes in `HintCounts.dropped`."""
+        if cause == EXPIRED:
+            return Reason.HINTS_EXPIRED.given(ttl_s=self._ttl_s)
+        if cause == MOVED:
+            return Reason.OWNERS_CHANGED.given(epoch=self._view.epoch if self._view else None)
+        if cause in _DROP_REASONS:
+            return _DROP_REASONS[cause].given()
+        return Reason.HINT_LIMIT.given(limit=self._limits.named(cause))

@@ -56,12 +56,14 @@ class ReplayPace:
         window_max: maximum number of hints per batch.
         window: number of hints in the next batch.
         hint_s: average seconds per hint, including pauses; 0 if not known yet.
+        failure: why the last batch failed; empty if it did not.
     """
 
     next_at: float
     window_max: int = WINDOW_MAX
     window: int = attrs.field(init=False)
     hint_s: float = 0.0
+    failure: str = ""
     _fastest_s: float = float("inf")
     _failures: int = 0
     _drained_by: float = attrs.field(init=False)
@@ -72,7 +74,7 @@ class ReplayPace:
 
     def done(self, count: int, took_s: float, now: float, left: int = 0) -> None:
         """Record that a batch of `count` hints was acknowledged, with `left` hints remaining."""
-        self._failures = 0
+        self._failures, self.failure = 0, ""
         self._fastest_s = min(self._fastest_s, took_s)
         if took_s > SLOW_S + SLOW_FACTOR * self._fastest_s:
             self._halve()
@@ -88,11 +90,12 @@ class ReplayPace:
         else:
             self.hint_s = each_s
 
-    def failed(self, now: float) -> None:
+    def failed(self, now: float, failure: str = "timeout") -> None:
         """Back off after a batch was rejected or timed out."""
         self._halve()
         self.next_at = now + BACKOFF.pause_s(self._failures)
         self._failures += 1
+        self.failure = failure
 
     def eta_s(self, count: int) -> float:
         """Estimate the seconds needed to replay `count` hints at the current pace; 0 if unknown."""

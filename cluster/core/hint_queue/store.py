@@ -51,6 +51,15 @@ class HintLimits:
     ttl_s: float = 3 * 3600.0
     node_bytes_max: int = 128 << 20
 
+    def named(self, limit: str) -> int:
+        """Return the limit that `HintStore.add` has named."""
+        return {
+            COUNT: self.count_max,
+            NODE_COUNT: self.node_count_max,
+            BYTES: self.bytes_max,
+            NODE_BYTES: self.node_bytes_max,
+        }[limit]
+
 
 @attrs.define
 class HintLedger:

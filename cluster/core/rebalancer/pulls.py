@@ -33,6 +33,7 @@ from typing import Final
 
 import attrs
 
+from cluster.core.evidence import Field
 from cluster.core.messages.operations import FailureCode
 from cluster.core.messages.replicas import DiskReport
 from cluster.core.messages.transfer import (
@@ -53,6 +54,7 @@ from cluster.core.rebalancer.remote_source import (
 )
 from cluster.core.rebalancer.wanted import REPORT_AGAIN_S, Pulled, WantedPartitions
 from cluster.core.ring.ring import RingView
+from cluster.core.snapshot import Snapshot, Table
 from cluster.core.types import VALUE_BYTES_MAX, BootId, NodeId, is_fence
 
 SOURCES_MAX: Final = 4
@@ -142,6 +144,30 @@ class Pulls:
     def unpulled_count(self) -> int:
         """Number of partitions that are not completely pulled yet."""
         return len(self._wanted)
+
+    @property
+    def unpulled(self) -> frozenset[int]:
+        """The partitions that are not completely pulled yet."""
+        return frozenset(self._wanted)
+
+    def describe(self, now: float) -> Snapshot:
+        """Describe what is left to pull, and each source that owns some of it."""
+        owned = sorted(self._wanted.by_source().items())
+        facts = {
+            "recovering": len(self._wanted.urgent),
+            "for_ring_change": len(self._wanted) - len(self._wanted.urgent),
+            "throttled": self._pace.is_gentle,
+            "records_pulled": self.counters.keys,
+        }
+        rows: Iterable[dict[str, Field]] = (
+            {
+                "source": node,
+                "partitions": len(self._wanted.unanswered(node, partitions)),
+                **self._sources[node].describe(now),
+            }
+            for node, partitions in owned
+        )
+        return Snapshot.of(facts, sources=Table.of(rows, len(owned)))
 
     # ------------------------------------------------------------------ wanted partitions
 

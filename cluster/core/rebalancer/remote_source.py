@@ -14,6 +14,7 @@ from typing import Final
 import attrs
 
 from cluster.core.backoff import ExponentialBackoff
+from cluster.core.evidence import Field
 from cluster.core.messages.transfer import TransferRead, TransferReply
 from cluster.core.progress import ResendTimer
 from cluster.core.rebalancer.source_queue import SourceQueue
@@ -121,6 +122,20 @@ class RemoteSource:
     def is_busy(self) -> bool:
         """Whether a page is probably in flight or being merged. A silent source is not busy."""
         return not isinstance(self.state, NoRequest) and not self.is_silent
+
+    def describe(self, now: float) -> dict[str, Field]:
+        """Return the state of the exchange, for the rebalancer's snapshot."""
+        request = None if isinstance(self.state, NoRequest) else self.state
+        state = "merging a page" if isinstance(request, MergingPage) else "awaiting a page"
+        if request is None:
+            state = "idle" if self.is_up else "unreachable"
+        return {
+            "state": state,
+            "asked_s": now - request.asked_at if request else None,
+            "failures": self._failures,
+            "withheld": len(self.queue.withheld),
+            "relay": self.relay,
+        }
 
     def about_to_send(self, here: Container[int]) -> list[int]:
         """Return the partitions whose records will probably come from this source next.

@@ -5,6 +5,7 @@ from typing import Any, TypeAlias
 
 import attrs
 
+from cluster.core.evidence import Evidence
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.ring_keeper.ring_consensus import Answer, Question
@@ -66,6 +67,7 @@ class ReportRing:
     """Log a ring that this node has adopted."""
 
     view: RingView
+    why: Evidence
 
 
 @attrs.frozen

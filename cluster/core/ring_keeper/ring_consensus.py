@@ -34,6 +34,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 import attrs
 
+from cluster.core.evidence import Field
 from cluster.core.ring.messages import RingAccept, RingAccepted, RingPrepare, RingPromise
 from cluster.core.ring.ring_spec import InvalidRingError, RingSpec
 from cluster.core.types import BootId, NodeId
@@ -423,6 +424,21 @@ class RingConsensus:
             question = RingAccept(ring.epoch, ring.digest, proposal.ballot, wire)
             unanswered = [node for node in self._members() if node not in proposal.accepted]
         return [(node, question) for node in unanswered if node != self.own]
+
+    def describe(self) -> dict[str, Field]:
+        """Describe the vote on the next ring, as facts of the ring keeper's snapshot."""
+        question, accepted = self.question, self.vote.ring
+        phase = "none"
+        if question is not None:
+            phase = "accept" if question.is_accept else "prepare" if question.ballot else "restore"
+        return {
+            "confirmed": self.confirmed,
+            "vote_phase": phase,
+            "vote_waits_for": tuple(node for node, _ in self.questions()),
+            "promised_ballot": int.from_bytes(self.vote.promised[:_FIELD_BYTES]) or None,
+            "accepted_epoch": accepted.epoch if accepted else None,
+            "saving_vote": self.is_saving,
+        }
 
     def on_answer(self, sender: NodeId, answer: Answer) -> None:
         """Record a promise or the response to an accept, and advance the proposal.

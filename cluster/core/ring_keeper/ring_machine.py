@@ -13,6 +13,7 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Final
 
+from cluster.core.evidence import Evidence, Reason
 from cluster.core.ring.messages import RingAccept
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingMember, RingSpec
@@ -32,6 +33,7 @@ from cluster.core.ring_keeper.founding import StartPlan
 from cluster.core.ring_keeper.ring_agreement import PeerVote, RingAgreement
 from cluster.core.ring_keeper.ring_consensus import RingConsensus
 from cluster.core.ring_keeper.ring_tracker import RingOutput, RingTracker
+from cluster.core.snapshot import Snapshot
 from cluster.core.types import BootId, CoreError, NodeId
 
 AT_ONCE_MAX: Final = 2_000
@@ -105,6 +107,17 @@ class RingMachine:
         self._effects.clear()
         return effects
 
+    def describe(self) -> Snapshot:
+        """Describe the ring, the vote on the next one, and the change in progress."""
+        view, change_driver = self.tracker.view, self.agreement.change_driver
+        facts = {
+            "epoch": view.epoch if view else None,
+            "changing_to": tuple(each.id for each in view.target) if view else (),
+            "driver": change_driver.driver(self._now()) or None,
+            "conflicts_with": tuple(sorted(self.conflicts)),
+        }
+        return Snapshot.of(facts | self.consensus.describe(), members=change_driver.describe())
+
     # ------------------------------------------------------------------ startup
 
     def start(self, address: str) -> None:
@@ -119,7 +132,7 @@ class RingMachine:
             # The saved ring must be adopted before any other, so this does not wait for its owners
             # to be computed. The replicator has usually computed them already.
             learned = self.tracker.learn(self._own, self.plan.saved_ring, self.plan.saved_founding)
-            self._apply(learned, self._own)
+            self._apply(learned, self._own, why=Reason.SAVED.given())
         self._apply(self.tracker.start(), self._own)
 
     def end_startup_wait(self) -> None:
@@ -256,11 +269,20 @@ class RingMachine:
             self._keep_until_placed(news.ring, sender, news)
             return
         learned = self.tracker.learn(sender, news.ring, news.founding, news.skipped_epoch)
-        self._apply(learned, sender, news.driver)
+        self._apply(learned, sender, news.driver, self._why_learned(sender, news.ring))
         if learned.doubt:
             self._send_evidence()
         if learned.proven and learned.changed is None:
             self._emit(ReleaseStrayWrites(self.publication()))
+
+    def _why_learned(self, sender: NodeId, ring: RingSpec) -> Evidence:
+        proposal = self.consensus.proposal
+        if sender != self._own or proposal is None or proposal.ring != ring:
+            return Reason.RECEIVED.given(sender=sender)
+        voters, cause = tuple(sorted(proposal.accepted)), self.agreement.change_driver.cancel_reason
+        if cause and ring.table_number != self.agreement.epoch:  # else the change has finished
+            return Reason.CANCELLED.given(voters=voters, cause=cause)
+        return Reason.VOTED.given(voters=voters)
 
     def _send_evidence(self) -> None:
         """Send the new ring to the previous ring's members, as evidence of an earlier cluster."""
@@ -270,19 +292,26 @@ class RingMachine:
             if member != self._own:
                 self.tell_ring(member)
 
-    def _apply(self, output: RingOutput, source: NodeId, driver: NodeId = "") -> None:
+    def _apply(
+        self, output: RingOutput, source: NodeId, driver: NodeId = "", why: Evidence | None = None
+    ) -> None:
         """Turn the tracker's output into effects.
 
         Args:
             output: the tracker's result.
             source: the peer whose message caused the output, or this node.
             driver: the driver of the change that a new ring begins; empty if unknown.
+            why: where a ring came from, unless the tracker has made it.
         """
         if output.doubt:
             # If the cluster is older than this boot, an earlier boot may have voted in it.
             self.consensus.mark_restarted()
             self.agreement.save_vote()
         if output.changed is not None:
+            before = self.consensus.ring
+            if before is not None and before.digest == output.changed.digest:
+                why = why or Reason.NEW_ADDRESS.given(sender=source)
+            self._emit(ReportRing(output.changed, why or Reason.BOOTSTRAPPED.given()))
             self._enter(output.changed, source, driver)
         if output.conflict is None:
             self.conflicts.pop(source, None)
@@ -296,7 +325,6 @@ class RingMachine:
             self.tell_ring(source)
 
     def _enter(self, view: RingView, source: NodeId, driver: NodeId) -> None:
-        self._emit(ReportRing(view))
         self.agreement.change_driver.enter(view, driver, self._now())
         to_spread = self.news() if source == self._own else None
         self.agreement.enter(view.spec, to_spread, founded=self.tracker.is_founder)

@@ -105,6 +105,7 @@ TOPICS: Final[Mapping[str, Permission]] = {
     "channels": _needs(ADMIN),
     "config": _needs(ADMIN),
     "actors": _needs(ADMIN),
+    "actor": _needs(ADMIN),
     "trace": _needs(ADMIN),
     "story": _needs(ADMIN),
     "clients": _needs(ADMIN),

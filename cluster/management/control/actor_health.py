@@ -8,10 +8,13 @@ import re
 from collections.abc import Collection, Iterable
 from typing import Any, Final
 
+import attrs
+
 from actors import ActorSystem, CrashReport, NoSuchActor
-from actors.introspection import ActorTree
+from actors.introspection import ActorTree, Tree
 from cluster.core.telemetry.metrics import Gauge, MetricFamily, Registry
 from cluster.management.control.lag_injector import LAG_INJECTOR
+from cluster.parsing.converter import plain
 
 STUCK_S: Final = 2.0
 SLOW_DELAYS: Final = 3
@@ -69,6 +72,14 @@ class ActorHealth:
             return self._system.cell(name).introspect(children=False)
         except NoSuchActor:
             return None
+
+
+def tree_body(tree: Tree) -> dict[str, Any]:
+    """Return a tree as JSON, in which each actor has a `problem`: stuck, slow or empty."""
+    body: dict[str, Any] = plain(attrs.evolve(tree, children=()))
+    if isinstance(tree, ActorTree):
+        body["problem"] = _problem_of(tree)
+    return body | {"children": [*map(tree_body, tree.children)]}
 
 
 def _name_of(path: str) -> str:

@@ -45,7 +45,8 @@ from cluster.gateway.bodies import (
 )
 from cluster.gateway.topics import ARGUMENTS, AbandonTopic, AnswerTopic, Topic
 from cluster.management.active_faults import fault_text
-from cluster.management.control.actor_health import ActorHealth, actor_families
+from cluster.management.control.actor_health import ActorHealth, actor_families, tree_body
+from cluster.management.control.actor_topic import actor_topic
 from cluster.management.control.drain_topic import DrainTopic
 from cluster.management.control.fault_topic import FaultsTopic, NodeFaults
 from cluster.management.control.forwarding import MEMBER, as_own, pass_on
@@ -61,7 +62,6 @@ from cluster.management.control.story import story_body
 from cluster.management.diagnosis.actor_checks import problem_text
 from cluster.net.throttled_log import ThrottledLog
 from cluster.net.tls.certificates import Certificates
-from cluster.parsing.converter import plain
 from cluster.parsing.option_table import options_of, release
 from cluster.redis.channels import Channels
 from cluster.redis.core.event_setting import setting_of, text_of
@@ -114,6 +114,7 @@ STATUS_TOPICS: Final = {
     "hints": ("hint_queue",),
     "overview": (),
     "actors": (),
+    "actor": (),
 }
 """The topics that must not hang on a stalled actor, and the actors that each one asks."""
 
@@ -500,6 +501,7 @@ class ControlApi(ControlAccess):
             "hints": self._hints,
             "hints_drained": self._hints_drained,
             "actors": self._actors,
+            "actor": partial(actor_topic, self._system, self.actor_health),
             "trace": self._trace,
             "story": self._story,
             "events": self._events,
@@ -674,7 +676,7 @@ class ControlApi(ControlAccess):
 
     async def _actors(self, _: Arguments, _timeout_s: float) -> Any:
         """The tree of actors with their states, queues and times."""
-        return plain(self._system.introspect())
+        return tree_body(self._system.introspect())
 
     async def _trace(self, given: Arguments, _timeout_s: float) -> Any:
         """The newest trace records of one request that are in memory.

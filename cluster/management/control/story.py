@@ -1,7 +1,8 @@
 """The control topic `story`: the decisions that one node remembers."""
 
 from collections.abc import Mapping
-from typing import Any
+from itertools import repeat
+from typing import Any, Final
 
 import attrs
 
@@ -11,13 +12,16 @@ from cluster.gateway.bodies import trace_row
 from cluster.management.control.sequence import record_of
 from cluster.services.vocabulary import VOCABULARY
 
+_NO_EVIDENCE: Final = attrs.filters.exclude("evidence", "shares")
+
 
 def story_body(trace: TraceLog) -> dict[str, Any]:
     """Return the answer to the topic `story`.
 
     `anchor_s` added to the times of the records is the wall clock. `dropped_until_s` is the wall
     clock up to which the node may have dropped records; None if it has all since its start.
-    `episodes` has the same events as `records`, with their codes.
+    `episodes` has the same events as `records`, with their codes. The `evidence` of each is in a
+    separate list, because commands of release 0.10.0 refuse an episode with unknown fields.
     `now_s` is the current time, and `clock` the `ClockCheck` by which all these were corrected.
     """
     trace.kept.sift()
@@ -30,13 +34,15 @@ def story_body(trace: TraceLog) -> dict[str, Any]:
         "clock": list(trace.clock_check),
         "dropped_until_s": None if dropped_until is None else trace.anchor_s + dropped_until,
         "records": [*map(trace_row, records)],
-        "episodes": [*map(attrs.asdict, trace.kept.story)],
+        "episodes": [attrs.asdict(each, filter=_NO_EVIDENCE) for each in trace.kept.story],
+        "evidence": [each.evidence for each in trace.kept.story],
     }
 
 
 def story_episodes(body: Mapping[str, Any]) -> list[Episode]:
     """Return the episodes of such an answer, on the wall clock."""
     if "episodes" in body:
-        return [Episode(**each).shifted(body["anchor_s"]) for each in body["episodes"]]
+        pairs = zip(body["episodes"], body.get("evidence", repeat(())), strict=False)
+        return [Episode(**x, evidence=[*why]).shifted(body["anchor_s"]) for x, why in pairs]
     entries = [(body["anchor_s"] + x["at"], body["node"], record_of(x)) for x in body["records"]]
     return list(episodes_in(entries, VOCABULARY))  # from a node of release 0.9.0

@@ -25,6 +25,7 @@ from cluster.core.anti_entropy.differences import PurgeAges
 from cluster.core.anti_entropy.digest_queries import Action, Geometry, is_plausible
 from cluster.core.anti_entropy.repair_session import RepairSession
 from cluster.core.anti_entropy.schedule import RepairSchedule
+from cluster.core.evidence import Reason
 from cluster.core.messages.digests import Compared, Question, shared_with_all
 from cluster.core.ring.ring import RingView
 from cluster.core.storage.merkle import root_sum
@@ -43,6 +44,7 @@ from cluster.services.messages.anti_entropy import (
     SyncNow,
     SyncRow,
 )
+from cluster.services.messages.describe import Describe
 from cluster.services.messages.hint_queue import HintsHeld
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.peers import PeerDown, PeerProgress, PeersReset, PeerUp
@@ -146,7 +148,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
             case HintsHeld():
                 self._hints = message
             case MarkDirty():
-                self._mark(ctx, message.node_id, message.partitions)
+                self._mark(ctx, message.node_id, message.partitions, Reason.HINTS_LOST)
             case Missed():
                 self._on_missed(ctx, message)
             case UncertainWrites():
@@ -166,6 +168,8 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
                     self._on_lost(ctx, node)
             case RingChanged():
                 self._on_ring(ctx, message.view)
+            case Describe():
+                ctx.answer(message, self._schedule.describe(ctx.now()))
             case SyncNow():
                 self._on_sync(ctx, message)
             case _Wake():
@@ -343,16 +347,21 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
         add = self._decisions.add
         if result.outcome in {"clean", "settled"}:  # no differences, or they went away
             if running.marked or running.syncs or node in self._in_doubt:
-                add(ctx, Decision.SYNC_EQUAL, node, len(result.equal))
+                why = (Reason.SYNC_REQUESTED if running.syncs else Reason.IN_DOUBT).given()
+                if running.marked:
+                    why = Reason.MARKED.given(marked=len(running.marked))
+                add(ctx, Decision.SYNC_EQUAL, node, len(result.equal), why=why)
             self._in_doubt.discard(node)
             return
         self._in_doubt.add(node)
         if (hops := self._node.trace.hops) and (result.pulled or result.pushed):
             hops.lead(NO_SUBJECT, running.session.id, REPAIR, node)
-        add(ctx, Decision.SYNC_PULLED, node, result.pulled)
-        add(ctx, Decision.SYNC_PUSHED, node, result.pushed)
+        why = Reason.KEYS_DIFFERED.given(divergent=result.divergent)
+        add(ctx, Decision.SYNC_PULLED, node, result.pulled, why=why)
+        add(ctx, Decision.SYNC_PUSHED, node, result.pushed, why=why)
         if result.outcome != "repaired":
-            add(ctx, Decision.SYNC_ABORTED, node, amount=1, subject=result.outcome)
+            why = Reason.FAILED.given(message=result.reason) if result.reason else why
+            add(ctx, Decision.SYNC_ABORTED, node, amount=1, subject=result.outcome, why=why)
 
     def _on_compared(self, ctx: _Context, heard: DigestHeard) -> None:
         """Handle a peer's report of the partitions that its session found equal."""
@@ -448,16 +457,16 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
         view = self._ring.view
         if self._options.marks_missed and view is not None:
             partitions = dict.fromkeys(view.partition_of(key) for key in message.keys)
-            self._mark(ctx, message.node_id, (*message.partitions, *partitions))
+            self._mark(ctx, message.node_id, (*message.partitions, *partitions), Reason.NO_HINTS)
 
     def _on_uncertain(self, ctx: _Context, message: UncertainWrites) -> None:
         """Mark the partitions for all peers, reachable or not, as any owner may lack the writes."""
         members = () if self._ring.view is None else self._ring.view.everyone()
         for member in members:
             if member.id != self._node.node_id:
-                self._mark(ctx, member.id, message.partitions)
+                self._mark(ctx, member.id, message.partitions, Reason.UNCERTAIN_WRITES)
 
-    def _mark(self, ctx: _Context, node: str, partitions: Sequence[int]) -> None:
+    def _mark(self, ctx: _Context, node: str, partitions: Sequence[int], reason: Reason) -> None:
         """Mark partitions for comparison with `node`, skipping any that the two do not share."""
         geometry = self._geometry(node)
         if geometry is not None:
@@ -467,7 +476,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
             self._schedule.mark(node, wanted, ctx.now())
             added = self._schedule.marks - before
             self._metrics.marked.value += added
-            self._decisions.add(ctx, Decision.SYNC_MARKED, node, added)
+            self._decisions.add(ctx, Decision.SYNC_MARKED, node, added, why=reason.given())
 
     # ------------------------------------------------------------------ forced comparisons
 

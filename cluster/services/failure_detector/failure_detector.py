@@ -12,6 +12,7 @@ from typing import Final, TypeAlias, assert_never
 import attrs
 
 from actors import Behaviour, Context, Ref, Reply
+from cluster.core.evidence import Reason
 from cluster.core.failure_detector.detector import Swim, SwimOutput
 from cluster.core.failure_detector.members import MemberChange, ObservedState, SwimSettings
 from cluster.core.messages.swim import Ack, Ping, SwimMessage
@@ -19,6 +20,7 @@ from cluster.core.types import NodeId
 from cluster.services.decisions import StoryEntry, record_decision
 from cluster.services.failure_detector.metrics import DetectorMetrics
 from cluster.services.inboxes import ToFailureDetector
+from cluster.services.messages.describe import Describe
 from cluster.services.messages.failure_detector import (
     DegradedAlone,
     ForgetMember,
@@ -142,6 +144,8 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
             case IsDegraded():
                 is_excused = message.unless_common and self._swim.members.are_most_degraded()
                 ctx.answer(message, self._is_degraded and not is_excused)
+            case Describe():
+                ctx.answer(message, self._swim.describe(ctx.now()))
             case Leave():
                 self._leaving.append(ctx.answer_later(message))
                 self._carry_out(ctx, self._swim.leave(ctx.now()))
@@ -253,7 +257,11 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
     def _report_health(self, ctx: _Context, output: SwimOutput) -> None:
         if output.is_degraded != self._is_degraded:
             self._node.log("info", _DEGRADED if output.is_degraded else _NOT_DEGRADED)
-            record_decision(self._node.trace, ctx, _HEALTH_DECISIONS[output.is_degraded])
+            decision, why = (
+                _HEALTH_DECISIONS[output.is_degraded],
+                self._swim.health_evidence(ctx.now()),
+            )
+            record_decision(self._node.trace, ctx, decision, why=why)
         self._is_degraded, self._distant = output.is_degraded, output.distant
         news = ShakinessChanged(output.is_degraded, output.distant)
         self._node.refs.front_door.tell_control(news)
@@ -274,7 +282,8 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
             and _has_crashed(before, verdict)
         ):
             self._metrics.crashes.add(node)
-            record_decision(self._node.trace, ctx, Decision.PEER_RESTARTED, [node])
+            why = Reason.NO_FAREWELL.given(old_boot=f"{before.boot:016x}")
+            record_decision(self._node.trace, ctx, Decision.PEER_RESTARTED, [node], why=why)
         if state is ObservedState.UNREACHABLE:
             self._unannounced.add(node)
         elif before is not None or state is not ObservedState.ALIVE:  # `peers` logs a new member
@@ -284,7 +293,9 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
         self._unannounced.discard(node)
         text = f"{node} {_TEXTS[state]}"
         level = _LEVELS.get(state, "warning")
-        decision = StoryEntry(_DECISIONS[state], [node])
+        decision = StoryEntry(
+            _DECISIONS[state], [node], why=self._swim.members.known[node].evidence
+        )
         self._node.announce(ctx, level, text, decision, kind="member", peer=node)
 
 

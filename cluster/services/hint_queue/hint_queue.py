@@ -12,6 +12,7 @@ from typing import Final, TypeAlias, assert_never
 import attrs
 
 from actors import Behaviour, Context, Reply
+from cluster.core.evidence import Reason
 from cluster.core.hint_queue.handoff import DELIVERY_S, HintedHandoff, HintOutput
 from cluster.core.hint_queue.pace import WINDOW_MAX
 from cluster.core.hint_queue.store import HintLedger, HintLimits
@@ -22,6 +23,7 @@ from cluster.services.hint_queue.metrics import HintMetrics
 from cluster.services.hops import write_ids
 from cluster.services.inboxes import ToHintQueue
 from cluster.services.messages.anti_entropy import MarkDirty
+from cluster.services.messages.describe import Describe
 from cluster.services.messages.hint_queue import GetHints, HintsHeld, HintStatus, WaitDrained
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.peers import PeerDown, PeerProgress, PeersReset, PeerUp
@@ -121,6 +123,8 @@ class HintQueue(Behaviour[HintQueueMessage]):
                 self._published = None  # makes `settled` send `HintsHeld` again
             case GetHints():
                 ctx.answer(message, self._status(ctx.now()))
+            case Describe():
+                ctx.answer(message, self._hints.describe(ctx.now()))
             case WaitDrained():
                 self._on_wait(ctx, message)
             case _Tick():
@@ -233,17 +237,19 @@ class HintQueue(Behaviour[HintQueueMessage]):
             text = f"hints are dropped ({reason}): see `hints_dropped`"
             self._node.log("warning", f"{text}; comparisons of replicas will repair the difference")
         self._metrics.count(output.counts)
-        add = self._decisions.add
+        add, hints = self._decisions.add, self._hints
         for node, count in output.counts.queued.items():
-            add(ctx, Decision.HINTS_KEPT, node, count)
-        for _, node, keys in output.handed_over:
-            add(ctx, Decision.HINTS_FORWARDED, node, len(keys))
+            add(ctx, Decision.HINTS_KEPT, node, count, why=hints.why_kept(node))
+        for keepers, node, keys in output.handed_over:
+            why = Reason.NOT_OWNER.given(keepers=keepers)
+            add(ctx, Decision.HINTS_FORWARDED, node, len(keys), why=why)
         for node, count in output.counts.replayed.items():
-            add(ctx, Decision.HINTS_REPLAYED, node, count)
+            why = Reason.REACHABLE.given(left=hints.count_of(node))
+            add(ctx, Decision.HINTS_REPLAYED, node, count, why=why)
         for node, count in output.counts.failed.items():
-            add(ctx, Decision.REPLAY_FAILED, node, count)
+            add(ctx, Decision.REPLAY_FAILED, node, count, why=hints.why_failed(node))
         for (node, reason), count in output.counts.dropped_for.items():
-            add(ctx, Decision.HINTS_DROPPED, node, count, subject=reason)
+            add(ctx, Decision.HINTS_DROPPED, node, count, reason, why=hints.why_dropped(reason))
 
     def _send_marks(self, output: HintOutput) -> None:
         """Ask anti-entropy to compare the partitions whose hints were dropped."""

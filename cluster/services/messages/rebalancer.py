@@ -35,6 +35,11 @@ class PullPartitions:
     attempt: int = 0
     is_returning: bool = False
 
+    @property
+    def kept(self) -> frozenset[int]:
+        """The moves for which this node already has a replica, which it only has to check."""
+        return frozenset(self.moves).intersection(self.held)
+
 
 @attrs.frozen
 class TransferHeard:

@@ -17,6 +17,7 @@ import attrs
 
 from actors import Behaviour, Context
 from cluster.core.backoff import ExponentialBackoff
+from cluster.core.evidence import Reason, ms
 from cluster.core.messages.transfer import RelayedRead, TransferRead
 from cluster.core.rebalancer.pace import MovePace
 from cluster.core.rebalancer.pulls import SOURCES_MAX, Pulls
@@ -24,6 +25,7 @@ from cluster.core.rebalancer.wanted import Pulled
 from cluster.core.telemetry.log_throttle import LogThrottle
 from cluster.services.decisions import DecisionSums, StoryEntry, SumsDue, record_decision
 from cluster.services.inboxes import ToRebalancer
+from cluster.services.messages.describe import Describe
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.peers import PeerDown, PeerProgress, PeersReset, PeerUp
 from cluster.services.messages.rebalancer import (
@@ -121,9 +123,9 @@ class Rebalancer(Behaviour[RebalancerMessage]):
         """Number of log lines about losses since all replicas were last complete."""
         self._merge_warnings: Final = LogThrottle()
         self._decisions: Final = DecisionSums(node.trace)
-        self._total = 0
+        self._completed: Final[set[int]] = set()
         self._began_at = 0.0
-        """How many partitions were missing when pulling last began, and when that was."""
+        """The partitions that were completed since pulling last began, and when that was."""
         self._keys_before = 0
         """The core's cumulative count of pulled records when pulling last began."""
         self._metrics: Final = RebalancerMetrics(node.registry, self._pulls, self._left_s)
@@ -154,6 +156,8 @@ class Rebalancer(Behaviour[RebalancerMessage]):
             case PeerDown() | PeersReset():
                 for node in self._peers.remove(message):
                     self._pulls.peer_down(node)
+            case Describe():
+                ctx.answer(message, self._pulls.describe(ctx.now()))
             case _Wake():
                 self._timer.fired()
             case _TellLoss():
@@ -182,14 +186,14 @@ class Rebalancer(Behaviour[RebalancerMessage]):
 
     def _on_pull_partitions(self, ctx: _Context, message: PullPartitions) -> None:
         view = message.view
-        left_before = self._pulls.unpulled_count
+        left_before = self._pulls.unpulled
         is_new_attempt = message.attempt != self._attempt
         is_new_ring = view.epoch != self._ring.header.epoch
         self._attempt = message.attempt
         if is_new_attempt or is_new_ring:
             self._merging.clear()  # pulling starts over, so earlier pages no longer count
         if is_new_ring and message.moves and not self._pulls_moves:
-            self._warn_of_refused_moves(ctx, len(message.moves))
+            self._warn_of_refused_moves(ctx, len(message.moves), view.epoch)
         self._ring.use(view)
         moves = message.moves if self._pulls_moves else ()
         without_sources = self._pulls.set_wanted(
@@ -201,21 +205,31 @@ class Rebalancer(Behaviour[RebalancerMessage]):
             from_start=is_new_attempt,
             is_returning=message.is_returning,
         )
-        if left_before:
-            self._total += self._pulls.unpulled_count - left_before
-        elif self._pulls.unpulled_count:
-            self._total = self._pulls.unpulled_count
+        if not left_before:
+            self._completed.clear()
             self._began_at = ctx.now()
             self._keys_before = self._pulls.counters.keys
-            record_decision(self._node.trace, ctx, Decision.PULL_STARTED, amount=self._total)
+        self._record_start(ctx, message, self._pulls.unpulled - left_before)
         self._submit_for_verdict(ctx, without_sources)  # there is no owner to pull these from
 
-    def _warn_of_refused_moves(self, ctx: _Context, count: int) -> None:
+    def _record_start(self, ctx: _Context, message: PullPartitions, new: frozenset[int]) -> None:
+        """Trace the `new` partitions by purpose, so that the gained ones add up to the plan."""
+        for decision, reason, partitions in (
+            (Decision.PULL_STARTED, Reason.RECOVERING, message.partitions),
+            (Decision.PULL_STARTED, Reason.GAINED, set(message.moves) - message.kept),
+            (Decision.CHECK_STARTED, Reason.OWNERS_CHANGE, message.kept),
+        ):
+            if count := len(new.intersection(partitions)):
+                why = reason.given(epoch=message.view.epoch)
+                record_decision(self._node.trace, ctx, decision, amount=count, why=why)
+
+    def _warn_of_refused_moves(self, ctx: _Context, count: int, epoch: int) -> None:
         text = (
             f"{count} partitions should move here, but --no-rebalance is "
             "set: the ring change waits until this node is restarted without it"
         )
-        decision = StoryEntry(Decision.PULL_REFUSED, amount=count)
+        why = Reason.OWNERS_CHANGE.given(epoch=epoch)
+        decision = StoryEntry(Decision.PULL_REFUSED, amount=count, why=why)
         self._node.announce(ctx, "warning", text, decision, kind="ring")
 
     def _submit_for_verdict(self, ctx: _Context, pulled: Sequence[Pulled]) -> None:
@@ -234,6 +248,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
         partitions that are still incomplete are pulled from it again.
         """
         left_before = self._pulls.unpulled_count
+        self._completed.update(self._pulls.unpulled.intersection(message.whole))
         self._pulls.stop_pulling(message.whole)
         self._pulls.put_off(message.put_off, ctx.now())
         for node, boot in message.boots:
@@ -252,11 +267,14 @@ class Rebalancer(Behaviour[RebalancerMessage]):
         took_s = ctx.now() - self._began_at
         self._metrics.seconds.observe(took_s)
         keys = self._pulls.counters.keys - self._keys_before
-        text = f"{self._total} partitions are complete after {took_s:.3f} s; {keys} records pulled"
+        total = len(self._completed)
+        text = f"{total} partitions are complete after {took_s:.3f} s; {keys} records pulled"
         self._decisions.flush(ctx)
-        self._node.announce(ctx, "info", text, StoryEntry(Decision.PULL_FINISHED), kind="warm")
+        why = Reason.PULLED.given(partitions=total, records=keys, took_ms=ms(took_s))
+        decision = StoryEntry(Decision.PULL_FINISHED, why=why)
+        self._node.announce(ctx, "info", text, decision, kind="warm")
         if self._node.spans is not None:
-            attributes = {"hypercache.partitions": self._total, "hypercache.records": keys}
+            attributes = {"hypercache.partitions": total, "hypercache.records": keys}
             self._node.spans.work("Rebalance", self._began_at, ctx.now(), attributes)
 
     def _log_losses(self, ctx: _Context) -> None:
@@ -279,7 +297,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
     def _left_s(self) -> float:
         """Estimate the seconds left from the average pace so far; 0 until a partition completes."""
         left = self._pulls.unpulled_count
-        done = self._total - left
+        done = len(self._completed)
         took_s = self._node.environment.now() - self._began_at
         return took_s * left / done if done > 0 else 0.0
 
@@ -307,7 +325,8 @@ class Rebalancer(Behaviour[RebalancerMessage]):
         page = self._pulls.on_reply(message.sender, message.reply, ctx.now())
         if page is None:
             return
-        self._decisions.add(ctx, Decision.RECORDS_PULLED, message.sender, len(page.keys))
+        why = Reason.SOURCE.given(epoch=self._ring.header.epoch)
+        self._decisions.add(ctx, Decision.RECORDS_PULLED, message.sender, len(page.keys), why=why)
         token = self._node.new_id()
         self._merging[token] = message.sender
         merge = MergePage(
@@ -338,7 +357,8 @@ class Rebalancer(Behaviour[RebalancerMessage]):
             if repeats is not None:
                 text = f"a page of {node} could not be merged: {message.reason}{repeats}"
                 self._node.log("warning", text, peer=node)
-            self._decisions.add(ctx, Decision.MERGE_FAILED, node, amount=1)
+            why = Reason.FAILED.given(message=message.reason)
+            self._decisions.add(ctx, Decision.MERGE_FAILED, node, amount=1, why=why)
         self._pulls.learn_roots(message.roots, message.sums)
         pulled = self._pulls.merged(
             node, ctx.now(), ok=not message.reason, load=message.client_load

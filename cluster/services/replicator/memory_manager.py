@@ -9,6 +9,7 @@ from functools import partial
 from typing import Final, Never
 
 from actors import Context
+from cluster.core.evidence import Evidence, Reason
 from cluster.core.replicator.eviction.evictor import Evictor
 from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.storage.clock import STAMP_BYTES
@@ -129,7 +130,14 @@ class MemoryManager:
         """Record in the story how many writes have been refused since the last call."""
         count = int(self.refusals.value - self.refusals_recorded)
         self.refusals_recorded = self.refusals.value
-        self._decisions.add(ctx, Decision.WRITES_REFUSED, NO_PEER, count)
+        self._decisions.add(ctx, Decision.WRITES_REFUSED, NO_PEER, count, why=self._evidence())
+
+    def _evidence(self) -> Evidence:
+        replicas = self._coordinator.replicas
+        limit_bytes = replicas.memory_limit.bytes_max if replicas.memory_limit else None
+        return Reason.MEMORY_FULL.given(
+            held_bytes=replicas.table.held_bytes, limit_bytes=limit_bytes
+        )
 
     def arm(self, ctx: Context[EvictionDue]) -> None:
         """Schedule eviction if memory must be freed. Requires an evictor."""
@@ -151,8 +159,9 @@ class MemoryManager:
         assert evictor is not None, "only a node with an evictor sets the timer"
         assert memory_limit is not None, "an evictor needs a memory limit"
         self._timer.fired()
+        why = self._evidence()
         count = evictor.step()
-        self._decisions.add(ctx, Decision.RECORDS_EVICTED, NO_PEER, count)
+        self._decisions.add(ctx, Decision.RECORDS_EVICTED, NO_PEER, count, why=why)
         if count and not self._has_logged_eviction:
             self._has_logged_eviction = True
             self._node.log(

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from math import inf
 from typing import Final
 
+from cluster.core.evidence import Reason
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.own_replicas import OwnReplicas
 from cluster.core.storage.memory.container import ContainerLimit, is_filling_up, is_near
@@ -128,7 +129,10 @@ class MemoryWatch:
                 f"{spare.limit_bytes // MIB} MiB. At {spare.reserve_bytes // MIB} MiB this node "
                 "refuses writes: delete something, give it more memory, or allow --eviction lfu"
             )
-            self._warn(text, Decision.MEMORY_LOW)
+            why = Reason.LITTLE_FREE.given(
+                free_bytes=spare.free_bytes, limit_bytes=spare.limit_bytes
+            )
+            self._warn(text, StoryEntry(Decision.MEMORY_LOW, why=why))
 
     def _charge_overhead(self, limit: MemoryLimit, resident_bytes: int) -> None:
         """Leave less room for records as the process nears its planned memory, and warn once."""
@@ -140,8 +144,11 @@ class MemoryWatch:
                 "--memory-max: it holds fewer records while that lasts. If values have become "
                 "larger, a restart frees the memory of the small ones; this line is logged once"
             )
-            self._warn(text, Decision.LIMIT_LOWERED)
+            why = Reason.PROCESS_SIZE.given(
+                resident_bytes=resident_bytes, limit_bytes=limit.bytes_max
+            )
+            self._warn(text, StoryEntry(Decision.LIMIT_LOWERED, why=why))
 
-    def _warn(self, text: str, what: Decision) -> None:
+    def _warn(self, text: str, entry: StoryEntry) -> None:
         node = self._node
-        node.announce(node.refs.replicator, "warning", text, StoryEntry(what), kind="memory")
+        node.announce(node.refs.replicator, "warning", text, entry, kind="memory")

@@ -8,25 +8,30 @@ from collections.abc import Sequence
 from typing import Final, Never
 
 from actors import Context, Ref, TraceLog
-from actors.calls import story_outcome
 from actors.tracing import Kind
+from cluster.core.evidence import Reason
 from cluster.core.messages.operations import NOT_REFUSED
 from cluster.core.replicator.common.output import Effects
 from cluster.core.replicator.common.request import PendingRequest
 from cluster.core.replicator.requests.push import Pusher
 from cluster.core.types import NodeId, partition_of, partition_shift
+from cluster.services.decisions import decision_outcome
 from cluster.services.hops import begin_delivery, name_of, write_ids
 from cluster.services.messages.replicator import Deliver, Delivered, Missed, UncertainWrites
 from cluster.services.node_context import NodeContext
+from cluster.services.subscriptions import FollowedPeers
 from cluster.services.vocabulary import Decision
 
 
-def record_missed(node: NodeContext, ctx: Context[Never], output: Effects) -> None:
+def record_missed(
+    node: NodeContext, ctx: Context[Never], output: Effects, peers: FollowedPeers
+) -> None:
     """Add the owners that missed a write to that write's trace."""
     has_hints = node.refs.hint_queue is not None
     what = Decision.HINT_REQUESTED if has_hints else Decision.WRITE_ABANDONED
     for owner, missed in output.missed.items():
-        outcome = story_outcome([owner])
+        reason = Reason.UNACKNOWLEDGED if owner in peers.up else Reason.UNREACHABLE
+        outcome = decision_outcome([owner], why=reason.given())
         for chain in missed.chains:
             node.trace.add(
                 Kind.DECISION.value, ctx.path, what.code, chain=chain, cause=chain, outcome=outcome

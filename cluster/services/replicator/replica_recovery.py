@@ -15,6 +15,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Final, TypeAlias
 
 from actors import Context, Ref
+from cluster.core.evidence import Reason
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.journal.saved_state import SavedState
 from cluster.core.messages.transfer import TransferRead, WarmBits
@@ -156,6 +157,8 @@ class ReplicaRecovery:
         self._report_timer: Final = Timer(RecoveryReportsDue())
         self._row_waiter: Final = RowWaiter(node, self.recovery.rows)
         self._rebalancer: Ref[PullPartitions] | None = None
+        self._missing = set[int]()
+        """The partitions to pull that have not been accepted yet, except those only to check."""
         self._is_late = False
         """Whether buggify has delayed the next reports to peers."""
         self.decisions: Final = DecisionSums(node.trace)
@@ -226,7 +229,8 @@ class ReplicaRecovery:
                 f"{node} has not started again with the others: a majority of the owners "
                 "continues without it, and it pulls its replicas from them when it returns"
             )
-            decision = StoryEntry(Decision.DISK_SKIPPED, [node])
+            why = Reason.OWNER_ABSENT.given(waited_s=MAJORITY_WAIT_S)
+            decision = StoryEntry(Decision.DISK_SKIPPED, [node], why=why)
             self._node.announce(ctx, "warning", text, decision, kind="loss", peer=node)
 
     # ------------------------------------------------------------------ the ring
@@ -253,10 +257,10 @@ class ReplicaRecovery:
         quarantined_before = len(self.recovery.stray_writes.aside)
         self.recovery.enter_ring(view, founding, confirmed=confirmed)
         if quarantined := len(self.recovery.stray_writes.aside) - quarantined_before:
-            self._report_quarantined(ctx, quarantined)
+            self._report_quarantined(ctx, quarantined, view.epoch)
         if dropped := self.recovery.counters.copies_dropped - dropped_before:
-            what = Decision.PARTITIONS_DROPPED
-            record_decision(self._node.trace, ctx, what, amount=dropped)
+            what, why = Decision.PARTITIONS_DROPPED, Reason.OWNERS_CHANGED.given(epoch=view.epoch)
+            record_decision(self._node.trace, ctx, what, amount=dropped, why=why)
         self._view = view
         if view.void:
             self._void_timer.restart(ctx, VOID_CHECK_S)
@@ -270,19 +274,22 @@ class ReplicaRecovery:
         self._plan_freeing(ctx)
         self._plan_stray_writes(ctx)
 
-    def _report_quarantined(self, ctx: Context[RecoveryTimer], count: int) -> None:
+    def _report_quarantined(self, ctx: Context[RecoveryTimer], count: int, epoch: int) -> None:
         text = (
             f"{count} records are quarantined: this node may have accepted them while it ran as a "
             "separate cluster, and forwards them only if that is proven"
         )
-        decision = StoryEntry(Decision.STRAYS_KEPT, amount=count)
+        why = Reason.OLDER_CLUSTER.given(epoch=epoch)
+        decision = StoryEntry(Decision.STRAYS_KEPT, amount=count, why=why)
         self._node.announce(ctx, "warning", text, decision, kind="recovery")
 
     def release_stray_writes(self, ctx: Context[RecoveryTimer]) -> None:
         """Forward the quarantined records, now that they are proven to be stray writes."""
         if count := len(self.recovery.stray_writes.aside):
             text = f"this node has run as a separate cluster, and is forwarding {count} records"
-            decision = StoryEntry(Decision.STRAYS_FORWARDED, amount=count)
+            decision = StoryEntry(
+                Decision.STRAYS_FORWARDED, amount=count, why=Reason.STRAYS_PROVEN.given()
+            )
             self._node.announce(ctx, "info", text, decision, kind="recovery")
             self.recovery.stray_writes.release()
             self._plan_stray_writes(ctx)
@@ -382,6 +389,7 @@ class ReplicaRecovery:
             partitions, moves, held = map(tuple, self.recovery.wanted())
             attempt, is_returning = self.recovery.attempt, bool(self.voting.returning)
             pull = PullPartitions(self._view, partitions, moves, held, attempt, is_returning)
+            self._missing = {*partitions, *moves} - pull.kept
             self._rebalancer.tell_control(pull)
 
     # ------------------------------------------------------------------ pages and verdicts
@@ -419,7 +427,7 @@ class ReplicaRecovery:
         verdict = self.recovery.try_complete(pulled)
         if self._journal is not None and self.voting.replicas != replicas_before:
             self._journal.note_completed(ctx.now())
-        self._record_verdict(ctx, verdict)
+        self._record_verdict(ctx, verdict, message.epoch)
         answer = PartitionsJudged(
             whole=tuple(verdict.whole),
             lost=tuple(verdict.lost),
@@ -436,12 +444,18 @@ class ReplicaRecovery:
             return True
         return message.epoch != self._view.epoch or message.attempt != self.recovery.attempt
 
-    def _record_verdict(self, ctx: Context[RecoveryTimer], verdict: PullVerdict) -> None:
+    def _record_verdict(
+        self, ctx: Context[RecoveryTimer], verdict: PullVerdict, epoch: int
+    ) -> None:
         """Record a verdict on pulled replicas in the log, trace and metrics."""
         self._log_fences(ctx)
         add = self.decisions.add
-        add(ctx, Decision.PULL_ACCEPTED, peer="", amount=len(verdict.whole))
-        add(ctx, Decision.POSSIBLE_LOSS, peer="", amount=len(verdict.lost))
+        accepted = self._missing.intersection(verdict.whole)  # each source may report a partition
+        self._missing -= accepted
+        why = Reason.ENOUGH_SOURCES.given(epoch=epoch)
+        add(ctx, Decision.PULL_ACCEPTED, peer="", amount=len(accepted), why=why)
+        why = Reason.TOO_FEW_SOURCES.given(epoch=epoch)
+        add(ctx, Decision.POSSIBLE_LOSS, peer="", amount=len(verdict.lost), why=why)
         has_more_to_pull = self.voting.recovering_bits or self.voting.unsynced
         if not has_more_to_pull:
             self.decisions.flush(ctx)
@@ -531,8 +545,8 @@ class ReplicaRecovery:
             if same_ring:
                 self._tell_peer_has_ring(sender)
             if self.recovery.attempt != attempt_before:  # some replicas were discarded
-                if self.recovery.counters.copies_superseded != superseded_before:
-                    self._report_superseded(ctx, sender)
+                if count := self.recovery.counters.copies_superseded - superseded_before:
+                    self._report_superseded(ctx, sender, count)
                 else:
                     self._report_too_large(ctx)
                 self._pull_discarded(ctx)
@@ -567,13 +581,14 @@ class ReplicaRecovery:
                 )
             )
 
-    def _report_superseded(self, ctx: Context[RecoveryTimer], peer: str) -> None:
+    def _report_superseded(self, ctx: Context[RecoveryTimer], peer: str, count: int) -> None:
         """Log that local replicas were discarded because a peer has superseded them."""
         text = (
             f"{peer} has continued without the last writes of this node: its replicas of these "
             "partitions are pulled again, so that those writes do not come back"
         )
-        decision = StoryEntry(Decision.COPIES_SUPERSEDED, [peer])
+        why = Reason.SUPERSEDED.given(partitions=count)
+        decision = StoryEntry(Decision.COPIES_SUPERSEDED, [peer], why=why)
         self._node.announce(ctx, "warning", text, decision, kind="recovery", peer=peer)
 
     def _report_too_large(self, ctx: Context[RecoveryTimer]) -> None:
@@ -581,7 +596,8 @@ class ReplicaRecovery:
             "the replicas on the disk do not fit, and are quarantined; the other owners have room "
             "and keep all values: give this node their --memory-max"
         )
-        decision = StoryEntry(Decision.COPIES_TOO_LARGE)
+        why = Reason.OTHERS_HAVE_ROOM.given(limit_bytes=self.recovery.sizes.own_bytes)
+        decision = StoryEntry(Decision.COPIES_TOO_LARGE, why=why)
         self._node.announce(ctx, "warning", text, decision, kind="memory")
 
     def _pull_discarded(self, ctx: Context[RecoveryTimer]) -> None:

@@ -20,6 +20,7 @@ from cluster.core.scheduling.fair_queue import FINISHING_S, IDLE_WAITS
 from cluster.core.telemetry.slow_requests import SlowRequest
 from cluster.services.decisions import SumsDue
 from cluster.services.inboxes import ToReplicator
+from cluster.services.messages.describe import Describe
 from cluster.services.messages.front_door import BootProven, RootsChanged
 from cluster.services.messages.peers import PeerDown, PeerProgress, PeersReset, PeerUp
 from cluster.services.messages.rebalancer import (
@@ -317,6 +318,8 @@ class Replicator(Behaviour[ReplicatorMessage]):
                 parts.digests.get_digests(ctx, message)
             case GetEvictions():
                 parts.memory.list_evictions(ctx, message)
+            case Describe():
+                ctx.answer(message, self._coordinator.describe())
             case GetPurging():
                 ctx.answer(message, parts.digests.purging_status())
             case GetRecovery():

@@ -10,6 +10,7 @@ from typing import Any, Final, TypeAlias, assert_never
 import attrs
 
 from actors import Behaviour, Context, Ref, Reply
+from cluster.core.evidence import Evidence, Reason
 from cluster.core.journal.flushes import ChangesSaved
 from cluster.core.ring.plan import change_text
 from cluster.core.ring.ring import RingView
@@ -36,6 +37,7 @@ from cluster.core.types import CoreError
 from cluster.services.background_work import run_in_slices
 from cluster.services.decisions import StoryEntry
 from cluster.services.inboxes import ToRingKeeper
+from cluster.services.messages.describe import Describe
 from cluster.services.messages.front_door import Bound
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
@@ -149,6 +151,8 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
                 ctx.answer(message, self._status(ctx))
             case ChangeRing() | CancelChange() | ReturnToRing():
                 self._on_request(ctx, message)
+            case Describe():
+                ctx.answer(message, core.describe())
             case WaitRingHeard():
                 self._exit_waiters.append(ctx.answer_later(message))
             case AskAgain():
@@ -369,7 +373,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
                 assert self._change_reply is not None, "the core has taken a request"
                 self._change_reply.send(ChangeAnswer(effect.refused, effect.epoch))
             case ReportRing():
-                self._report_ring(ctx, effect.view)
+                self._report_ring(ctx, effect.view, effect.why)
             case ReportConflict():
                 self._report_conflict(ctx, effect)
             case ReportInvalid():
@@ -399,16 +403,18 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         self._metrics.conflicts.value += 1
         if conflict.is_new:
             peer = conflict.node
-            decision = StoryEntry(Decision.RING_CONFLICT, [peer])
+            why = Reason.FAILED.given(message=conflict.text)
+            decision = StoryEntry(Decision.RING_CONFLICT, [peer], why=why)
             self._node.announce(ctx, "error", conflict.text, decision, kind="ring", peer=peer)
 
     def _member_count(self) -> int:
         view = self._tracker.view
         return 0 if view is None else len(view.members)
 
-    def _report_ring(self, ctx: _Context, view: RingView) -> None:
+    def _report_ring(self, ctx: _Context, view: RingView, why: Evidence) -> None:
         text = self._describe(view)
-        self._node.announce(ctx, "info", text, *_decisions_of(view), kind="ring", subject="")
+        decisions = (attrs.evolve(each, why=why) for each in _decisions_of(view))
+        self._node.announce(ctx, "info", text, *decisions, kind="ring", subject="")
         self._report_void(ctx, view)
         # Only founders warn, because a node that joins later may expect a larger cluster.
         if self._tracker.is_founder:
@@ -441,11 +447,13 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         for member in sorted(view.void - self._void):
             self._metrics.voided.value += 1
             text = void_text(member)
-            decision = StoryEntry(Decision.MEMBER_VOID, [member])
+            why = Reason.VOIDED.given(epoch=view.epoch)
+            decision = StoryEntry(Decision.MEMBER_VOID, [member], why=why)
             self._node.announce(ctx, "warning", text, decision, kind="ring", peer=member)
         for member in sorted(filter(view.member, self._void - view.void)):
             text = f"{member} is no longer void, and recovers its replicas"
-            decision = StoryEntry(Decision.MEMBER_REINSTATED, [member])
+            why = Reason.RETURNED.given(epoch=view.epoch)
+            decision = StoryEntry(Decision.MEMBER_REINSTATED, [member], why=why)
             self._node.announce(ctx, "info", text, decision, kind="ring", peer=member)
         self._void = view.void
 

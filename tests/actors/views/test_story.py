@@ -54,7 +54,7 @@ def test_equal_decisions_share_a_line_until_a_pause(show):
         record(11, "n2", "keeps hints for", "n4", 5),
     )[1:] == [
         "2023-11-14 UTC",
-        "23:59:59.000 5.0 n2,n1 hint_queue keeps hints for n3: 1,005",
+        "23:59:59.000 5.0 n2,n1 hint_queue keeps hints for n3: 1,005 (1,003 at n2, 2 at n1)",
         "2023-11-15 UTC",
         "00:00:10.000 1.0 n2 hint_queue keeps hints for n3,n4: 9",
     ]

@@ -104,9 +104,9 @@ def test_each_recovery_reports_only_its_own_records():
     assert [int(re.search(r"(\d+) records", text)[1]) for _, text in world.log] == [7, 3]
 
 
-def test_the_total_includes_partitions_that_are_added_during_a_recovery():
+def test_the_total_counts_a_partition_that_is_pulled_twice_once():
     world = World()
     world.harness.deliver(PartitionsJudged(REPLICAS[:150], (), ()))
     world.harness.deliver(PullPartitions(view_of(3), REPLICAS[140:], attempt=1))
     world.harness.deliver(PartitionsJudged(REPLICAS[140:], (), ()))
-    assert [each.attributes["hypercache.partitions"] for each in world.spans] == [210]
+    assert [each.attributes["hypercache.partitions"] for each in world.spans] == [200]

@@ -22,6 +22,7 @@ from typing import Final, cast
 import attrs
 
 from cluster.core.backoff import ExponentialBackoff
+from cluster.core.evidence import Field
 from cluster.core.key_limits import ROUND_KEYS_MAX
 from cluster.core.messages.operations import FailureCode
 from cluster.core.owners.peer_latency import PeerLatency
@@ -37,6 +38,7 @@ from cluster.core.replicator.own_replicas import OwnReplicas
 from cluster.core.replicator.replication.follow_ups import Agenda, PartDone, ReplicationFollowUp
 from cluster.core.replicator.replication.quorum import RequestRound, Round
 from cluster.core.replicator.replication.resend_timeouts import ResendTimeouts
+from cluster.core.snapshot import Table
 from cluster.core.storage.clock import HybridClock, highest_reading
 from cluster.core.storage.record import check_many
 from cluster.core.types import BootId, CoreError, NodeId
@@ -161,6 +163,23 @@ class Rounds:
     def under_way(self) -> list[Round]:
         """Return the open rounds, and those waiting to be restarted after a ring change."""
         return [*self._open.values(), *self._outdated.values()]
+
+    def describe(self) -> Table:
+        """Describe the open rounds, oldest first."""
+        now = self._time.now
+        rows: Iterable[dict[str, Field]] = (
+            {
+                "kind": type(each).__name__,
+                "keys": len(each.keys),
+                "age_s": now - each.opened_at,
+                "deadline_in_s": max(0.0, each.deadline - now),
+                "owners": each.owners,
+                "waits_for": tuple(filter(each.awaits, each.owners)),
+                "waits_for_disk": each.is_saving,
+            }
+            for each in self._open.values()
+        )
+        return Table.of(rows, len(self._open))
 
     def open(self, round_: Round) -> None:
         """Start accepting answers to a round, and schedule its first resend."""

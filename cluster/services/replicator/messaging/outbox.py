@@ -168,7 +168,7 @@ class ReplicatorOutbox:
         """Report deliveries and writes that need repair, and count and trace finished requests."""
         if output.delivered or output.missed or output.doubtful or self._pushes.unreported:
             self._pushes.tell(output)
-            record_missed(self._node, ctx, output)
+            record_missed(self._node, ctx, output, self._links.peers)
         if self._trace.keys:
             has_hints = self._node.refs.hint_queue is not None
             trace_effects(self._trace.keys, output, self._time, has_hints=has_hints)
