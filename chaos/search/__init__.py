@@ -2,7 +2,8 @@
 
 command        `python -m chaos run`
 pytest_runs    `chaos.test`, together with `pytest_plugin`
-fixture_cache  the cache that a simulated test's fixtures use
+fixture_guard  keeps a simulated test's fixtures away from real services
+fixture_cache  the cache that they use
 fixture_redis  the Redis that they use
 findings       replays, shrinks and describes a failure
 timeline       lists the calls and steps of a failed run

@@ -20,6 +20,7 @@ class PassDoubt(enum.StrEnum):
     NO_OVERLAP = enum.auto()
     UNUSED_KEYS = enum.auto()
     EARLY_CHECK = enum.auto()
+    """No rule raises it, but tests may name it."""
     INVALID_CALLS = enum.auto()
     SWALLOWED_ERRORS = enum.auto()
 
@@ -57,7 +58,7 @@ def doubts_of_run(tally: Tally) -> Iterator[tuple[PassDoubt | None, str]]:
         yield PassDoubt.INVALID_CALLS, f"{text}. Fix that call."
     for each in tally.swallowed:
         text = f"a worker raised {each.error} at {each.place}, and it was swallowed {each.message}"
-        yield PassDoubt.SWALLOWED_ERRORS, f"{text}\nFix its cause, or catch that error by name."
+        yield PassDoubt.SWALLOWED_ERRORS, f"{text}\nFix its cause, or catch it by name."
 
 
 def doubts_of_search(tally: Tally) -> Iterator[tuple[PassDoubt | None, str]]:
@@ -69,17 +70,14 @@ def doubts_of_search(tally: Tally) -> Iterator[tuple[PassDoubt | None, str]]:
         if Fact.HAD_FAULT in tally.examples and not tally.faults:
             yield PassDoubt.NO_FAULTS, _why_no_faults(tally)
         return
+    facts = tally.examples
     if tally.workers and (why := _why_no_writes(tally)):
         yield PassDoubt.NO_WRITES, why
-    elif tally.workers and tally.has_random_faults and (why := _why_no_overlap(tally)):
-        yield PassDoubt.NO_OVERLAP, why
-    if place := tally.examples.get(Fact.CHECKED_EARLY):
-        advice = "Move it after `await worker.wait()`, or use `run_workers`."
-        yield (
-            PassDoubt.EARLY_CHECK,
-            f"its last assertion, in {place}, ran before the workers. {advice}",
-        )
-    if why := _why_unused_keys(tally):
+    elif tally.has_random_faults and Fact.TOOK_TURNS in facts and Fact.OVERLAPPED not in facts:
+        advice = "Use `run_workers`, or call `start_worker` for each before you wait for any."
+        yield PassDoubt.NO_OVERLAP, f"workers {facts[Fact.TOOK_TURNS]} ran in turn. {advice}"
+    if Fact.MISSED_SETUP in facts and Fact.USED_SETUP not in facts:
+        why = f"the workers use no key of the setup: {facts[Fact.MISSED_SETUP]}"
         yield PassDoubt.UNUSED_KEYS, f"{why}. Is one of the keys misspelt?"
     if why := _why_no_faults(tally):
         yield PassDoubt.NO_FAULTS, why
@@ -94,8 +92,8 @@ def _why_no_faults(tally: Tally) -> str:
             "no fault reached the application. Try more seeds, or other kinds: network and nodes "
             "need several nodes, and only pause and crash affect a worker that makes no calls."
         )
-    is_only_setup = Fact.CALLED in facts and Fact.RAN_APPLICATION not in facts
-    if Fact.RACED not in facts and (Fact.RACED_OUTSIDE in facts or is_only_setup):
+    is_only_setup = Fact.RAN_OUTSIDE in facts and Fact.RAN_APPLICATION not in facts
+    if Fact.OVERLAPPED not in facts and (Fact.OVERLAPPED_LATER in facts or is_only_setup):
         reached = facts.get(Fact.CALLED, "sleeps")
         return f"no fault reached the code under test, only {reached}. {advice}."
     return ""
@@ -107,45 +105,16 @@ def _why_no_writes(tally: Tally) -> str:
             "the tested workers sent no request and no query. Check that their client is not a "
             "mock or a fake, and that they do not return early."
         )
-    if Fact.WROTE not in tally.examples:
-        example = tally.examples.get(Fact.READ) or tally.examples[Fact.CALLED]
+    if tally.examples.keys() & {Fact.WROTE, Fact.FOUND, Fact.FOUND_NOTHING} == {Fact.FOUND_NOTHING}:
         return (
-            f"the tested workers wrote nothing in any run. They only made calls such as {example}. "
-            "Check that they use the same keys and database as the setup."
+            "the tested workers found nothing and wrote nothing in any run, as in "
+            f"{tally.examples[Fact.FOUND_NOTHING]}. Check that they use the same keys and database "
+            "as the setup."
         )
     runs = tally.seeds + tally.systematic_runs
     if tally.facts[Fact.WROTE] == 1 and runs >= RUNS_FOR_LEFTOVERS:
         return (
             f"the tested workers wrote in only one of {runs} runs. If a global, a file or "
             "a database row remains from the first run, reset it in a fixture."
-        )
-    return ""
-
-
-def _why_unused_keys(tally: Tally) -> str:
-    facts = tally.examples
-    if Fact.MISSED_SETUP in facts and Fact.USED_SETUP not in facts:
-        return f"the workers use no key of the setup: {facts[Fact.MISSED_SETUP]}"
-    if 2 * tally.facts[Fact.NEAR_MISS] > tally.seeds + tally.systematic_runs:
-        return f"the workers miss a key of the setup: {facts[Fact.NEAR_MISS]}"
-    if Fact.CHECK_MISSED in facts and Fact.CHECKED not in facts:
-        return f"the check reads only keys that no worker has used: {facts[Fact.CHECK_MISSED]}"
-    return ""
-
-
-def _why_no_overlap(tally: Tally) -> str:
-    facts, faults = tally.examples, tally.faults
-    if Fact.RACED in facts or Fact.RACED_OUTSIDE in facts:
-        return ""
-    advice = "Use `run_workers`, or call `start_worker` for each before you wait for any."
-    if Fact.TOOK_TURNS in facts:
-        return f"no two workers overlapped: {facts[Fact.TOOK_TURNS]} ran in turn. {advice}"
-    # Without a rival, pauses test nothing, but crashes and lost replies still repeat a write.
-    is_repeated = faults["crash"] or faults["lose_replies"]
-    if faults["pause"] and (Fact.READ in facts or not is_repeated):
-        example = facts.get(Fact.READ) or facts[Fact.WROTE]
-        return (
-            f"no two workers overlapped on a key, so nothing could race with {example}. {advice} "
-            "Give them the same keys, and start them at the same time."
         )
     return ""

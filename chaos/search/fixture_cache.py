@@ -59,6 +59,7 @@ class FixtureCache:
         """Write the values to the simulated cluster."""
         self._has_run = True
         if self._values:
+            world.supervisor.simulation.has_fixture_data = True
             async with world.cluster.client_at("fixtures") as cache:
                 driver = cache._driver  # noqa: SLF001 - the values are encoded already
                 for key, (body, ttl_ms) in self._values.items():

@@ -1,13 +1,18 @@
-"""Keeps the fixtures of a simulated test away from real services.
+"""A pytest plugin that keeps the fixtures of a simulated test away from real services.
 
-A test is guarded from its set-up until its own fixtures are torn down. A fixture with a wider
-scope that was set up in that time is guarded again for its teardown, whenever that happens.
-Fixtures that only other tests have set up are left alone.
+Invariant: an ordinary test gets the same fixtures whether or not a simulated test precedes it.
+
+A test is guarded from its set-up until its own fixtures are torn down. A fixture with a wider scope
+is no part of a run. If an ordinary test uses it too, it is left alone, and so are its threads.
+Otherwise it is only kept from Redis and HyperCache, which its author takes to be simulated.
 """
 
+import sys
+import threading
 from collections.abc import Generator
 from contextvars import ContextVar
-from typing import Final
+from functools import partial
+from typing import Any, Final
 
 import pytest
 
@@ -15,6 +20,7 @@ from actors.testing import postponed_signals
 from chaos.search.fixture_redis import FixtureRedis
 from chaos.simulated.workers.boundary import Fixtures
 from chaos.simulated.workers.connections import guard_connections
+from chaos.simulated.workers.escapes import calling_modules
 from chaos.simulated.workers.patches import Patches
 from chaos.simulated.workers.redis.addresses import Addresses
 from chaos.simulated.workers.redis.redis_py import simulate_redis_py
@@ -24,23 +30,31 @@ _IS_REPORTING: Final = ContextVar("is_reporting", default=False)
 
 
 class FixtureGuard(Fixtures):
-    """Is in force from its creation until `close`."""
+    """Is in force from its creation until `close`. `addresses` is the test's `redis`.
 
-    def __init__(self, redis: FixtureRedis | None) -> None:
+    Attributes:
+        is_wide: whether a fixture with a wider scope than the function is running.
+    """
+
+    def __init__(self, item: pytest.Item, addresses: Addresses) -> None:
         super().__init__()
-        self.redis: Final = redis
-        self._has_finalizer = False
+        add_hooks(item.config)
+        self.item: Final = item
+        self.addresses: Final = addresses
+        self.redis: Final = FixtureRedis(addresses) if addresses else None
+        self.is_wide = self._has_finalizer = False
         with postponed_signals(), Patches() as patches:
             guard_connections(patches)
-            if redis is not None:
-                self.open_redis = redis.connect
+            if self.redis is not None:
+                self.open_redis = self.redis.connect
                 simulate_redis_py(patches)
             patches.set(Fixtures, "current", self)
             self._patches: Final = patches.pop_all()
 
-    def is_exempt(self) -> bool:
+    def is_exempt(self, *, is_redis: bool) -> bool:
         """Plugins also send the test's reports to other programs."""
-        return _IS_REPORTING.get() or super().is_exempt()
+        is_store = is_redis or any(each.startswith("cluster.client.") for each in calling_modules())
+        return _IS_REPORTING.get() or (self.is_wide and not is_store)
 
     async def copy_to(self, world: SimulatedWorld) -> None:
         """Start a run: load what fixtures have written, and let its declarations apply to them."""
@@ -48,14 +62,12 @@ class FixtureGuard(Fixtures):
         if self.redis is not None:
             await self.redis.copy_to(world)
 
-    def end_with(self, item: pytest.Item) -> None:
+    def end_with_test(self) -> None:
         """Close after the test's own teardown. The first call comes before its own fixtures."""
         if not self._has_finalizer:
             self._has_finalizer = True
-            item.addfinalizer(self.close)
-            item.addfinalizer(self.watch_threads())
-            if self.redis is not None:
-                self.redis.is_shared = False
+            self.item.addfinalizer(self.close)
+            self.item.addfinalizer(self.watch_threads())
 
     def take_refusal(self) -> Exception | None:
         """Return the error that must fail the current phase, even if it was caught."""
@@ -71,56 +83,96 @@ class FixtureGuard(Fixtures):
             raise error
 
 
-def guard_fixtures(item: pytest.Item, redis: Addresses) -> FixtureGuard:
-    """Guard a run of a test, before any of its fixtures. `redis` is the argument of the test."""
-    if not item.config.pluginmanager.has_plugin(__name__):
-        item.config.pluginmanager.register(_Hooks(), __name__)
-    return FixtureGuard(FixtureRedis(redis) if redis else None)
+def add_hooks(config: pytest.Config) -> None:
+    """Register this module with pytest. This is idempotent."""
+    if not config.pluginmanager.has_plugin(__name__):
+        config.pluginmanager.register(sys.modules[__name__])
 
 
 def _current() -> FixtureGuard | None:
     return Fixtures.current if isinstance(Fixtures.current, FixtureGuard) else None
 
 
-class _Hooks:
-    """The pytest plugin that ends guards, and reports their refusals."""
-
-    @pytest.hookimpl(hookwrapper=True)
-    def pytest_fixture_setup(self, request: pytest.FixtureRequest) -> Generator[None]:
-        guard, later = _current(), list[FixtureGuard]()
-        is_shared = guard is not None and request.scope != "function"
-        if is_shared:  # finalizers run in reverse order, so these two enclose the fixture's own
-            request.addfinalizer(lambda: later.pop().close())
-        elif guard:
-            guard.end_with(request.node)
+@pytest.hookimpl(hookwrapper=True)
+def pytest_fixture_setup(
+    fixturedef: "pytest.FixtureDef[Any]", request: Any
+) -> Generator[None, Any]:
+    """Guard a fixture according to its scope and its users."""
+    guard = _current()
+    if request.scope == "function":
+        if guard:
+            guard.end_with_test()
         yield
-        if guard and is_shared:
-            redis = guard.redis and guard.redis.for_teardown()
-            request.addfinalizer(lambda: later.append(FixtureGuard(redis)))
+    elif guard and not _serves_ordinary_test(fixturedef, request):
+        yield from _guard_wide_fixture(guard, fixturedef, request)
+    else:
+        before = {*threading.enumerate()}
+        with Patches() as patches:
+            patches.set(Fixtures, "current", None)
+            yield
+        Fixtures.foreign_threads.update({*threading.enumerate()} - before)
 
-    @pytest.hookimpl(tryfirst=True)
-    def pytest_runtest_call(self, item: pytest.Item) -> None:
-        if guard := _current():
-            guard.end_with(item)
 
-    @pytest.hookimpl(hookwrapper=True, tryfirst=True)
-    def pytest_runtest_makereport(self, call: "pytest.CallInfo[None]") -> Generator[None]:
-        error = guard.take_refusal() if (guard := _current()) else None
-        if error and (call.excinfo is None or call.excinfo.errisinstance(pytest.skip.Exception)):
-            call.excinfo = pytest.ExceptionInfo.from_exception(error)
-        elif error and call.excinfo and str(error) not in str(call.excinfo.value):
-            call.excinfo.value.add_note(f"Likely cause: {error}")
-        if guard and call.when == "teardown":  # the set-up has failed
-            guard.close()
-        yield from self.pytest_runtest_logreport()
+def _serves_ordinary_test(fixture: object, request: pytest.FixtureRequest) -> bool:
+    return any(
+        fixture in item._fixtureinfo.name2fixturedefs.get(request.fixturename or "", ())  # noqa: SLF001 - names are ambiguous
+        for item in request.session.items
+        if isinstance(item, pytest.Function) and request.node in item.listchain()
+        if not hasattr(item.function, "hypercache_search")
+    )
 
-    @pytest.hookimpl(hookwrapper=True, tryfirst=True)
-    def pytest_runtest_logreport(self) -> Generator[None]:
-        token = _IS_REPORTING.set(True)
+
+def _guard_wide_fixture(
+    guard: FixtureGuard, fixture: "pytest.FixtureDef[Any]", request: Any
+) -> Generator[None, Any]:
+    teardown = Patches()
+
+    def guard_teardown() -> None:
+        """Give it an empty Redis even without `redis=True`: a refusal would fail another test."""
+        later = FixtureGuard(guard.item, guard.addresses or True)
+        teardown.callback(later.close)
+        assert later.redis is not None, "it has addresses"
+        later.is_wide = later.redis.has_run = True
+
+    request.addfinalizer(teardown.close)  # finalizers run in reverse order
+    with Patches() as patches:
+        for each in filter(None, (guard, guard.redis)):
+            patches.set(each, "is_wide", True)
+        outcome = yield
+    request.addfinalizer(guard_teardown)
+    if outcome.excinfo or guard.refusal:  # or pytest would keep the result for later tests
+        guard.item.addfinalizer(partial(fixture.finish, request))
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_call() -> None:
+    """End the guard with a test that has no fixtures of its own."""
+    if guard := _current():
+        guard.end_with_test()
+
+
+@pytest.hookimpl(hookwrapper=True, tryfirst=True)
+def pytest_runtest_makereport(call: "pytest.CallInfo[None]") -> Generator[None]:
+    """Fail a phase in which something was refused."""
+    error = guard.take_refusal() if (guard := _current()) else None
+    if error and (call.excinfo is None or call.excinfo.errisinstance(pytest.skip.Exception)):
+        call.excinfo = pytest.ExceptionInfo.from_exception(error)
+    elif error and call.excinfo and str(error) not in str(call.excinfo.value):
+        call.excinfo.value.add_note(f"Likely cause: {error}")
+    if guard and call.when == "teardown":  # the set-up has failed
+        guard.close()
+    yield from pytest_runtest_logreport()
+
+
+@pytest.hookimpl(hookwrapper=True, tryfirst=True)
+def pytest_runtest_logreport() -> Generator[None]:
+    """Let other plugins send reports."""
+    with _IS_REPORTING.set(True):
         yield
-        _IS_REPORTING.reset(token)
 
-    @pytest.hookimpl(trylast=True)
-    def pytest_sessionfinish(self) -> None:
-        if guard := _current():  # after Ctrl-C
-            guard.close()
+
+@pytest.hookimpl(trylast=True)
+def pytest_sessionfinish() -> None:
+    """End the guard after Ctrl-C."""
+    if guard := _current():
+        guard.close()

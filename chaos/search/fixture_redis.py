@@ -36,31 +36,26 @@ class FixtureRedis:
     """Serves Redis clients outside the simulation.
 
     Attributes:
-        is_shared: whether fixtures that outlive the test are being set up, as pytest does first.
+        is_wide: whether a fixture that outlives the test is being set up.
+        has_run: whether the run has started, after which this server has no data.
     """
 
     def __init__(self, addresses: Addresses) -> None:
-        self.is_shared = True
+        self.is_wide = self.has_run = False
         self._addresses: Final = addresses
         self._cells: Final = dict[tuple[int, bytes, bytes], KeyCell]()
         """By server, database and key."""
         self._writes: Final = list[tuple[str, bytes, Sequence[bytes]]]()
         """Each with its address and database."""
-        self._has_run = False
 
     def connect(self) -> RedisEndpoint:
         """Return a new connection."""
         return _Connection(self)
 
-    def for_teardown(self) -> "FixtureRedis":
-        """Return an empty server for the teardown of a fixture that has outlived its runs."""
-        server = FixtureRedis(self._addresses)
-        server._has_run, server.is_shared = True, False
-        return server
-
     async def copy_to(self, world: SimulatedWorld) -> None:
         """Repeat the writes on the simulated Redis."""
-        self._has_run, self.is_shared = True, False
+        self.has_run = True
+        world.supervisor.simulation.has_fixture_data |= any(e.body for e in self._cells.values())
         self._cells.clear()
         for address, writes in groupby(self._writes, key=lambda each: each[0]):
             assert world.supervisor.redis is not None, "the test has redis=True"
@@ -71,8 +66,6 @@ class FixtureRedis:
         """Return the reply to a command."""
         __tracebackhide__ = True
         row = COMMANDS.get(command.name)
-        if self.is_shared:
-            pytest.fail(SHARED)
         try:
             server = server_of(self._addresses, address)
         except NotPossible as error:
@@ -85,13 +78,15 @@ class FixtureRedis:
                     del self._cells[each]
             self._writes.extend([(address, database, command.words)] if self._writes else [])
             return OK
+        if self.is_wide:
+            pytest.fail(SHARED)
         if command.name in ("keys", "scan"):  # for fixtures that delete keys by pattern
             return self._list_keys((server, database), command)
         is_simple = row and row.function and row.join in (Join.ONE, Join.SUM, Join.LIST, Join.OK)
         if not (row and is_simple and row.takes(len(command.words))):
             name = command.name.upper()
             pytest.fail(f"a fixture of a simulated test cannot send Redis {name}. {USE_A_WORKER}")
-        if self._has_run and not command.is_write and not point_here("").library:
+        if self.has_run and not command.is_write and not point_here("").library:
             pytest.fail(f"the simulated Redis cannot be read after the run. {USE_A_WORKER}")
         if command.is_write:
             self._writes.append((address, database, command.words))

@@ -11,7 +11,6 @@ from typing import Any, Final
 
 from chaos.history.result import Run, RunEvent
 from chaos.search.activity import Fact, facts_of
-from chaos.search.early_checks import WorkerStart
 from chaos.search.faults import WORKER_KINDS, RandomFaults
 from chaos.search.swallowed import ErrorTracer
 from chaos.search.systematic import FIRST
@@ -20,7 +19,6 @@ from chaos.simulated.workers.escapes import REDIS_CLIENTS
 from chaos.simulated.workers.points import NO_PLACE, Point, is_users, point_here, point_in
 from chaos.simulated.workers.process import POINTS_KEPT, Process
 from chaos.simulated.workers.redis.commands import SentCommand
-from chaos.simulated.workers.supervisor import WorkerSupervisor
 from chaos.simulated.workers.threads import WorkerThread
 from chaos.simulated.world import SimulatedWorld
 from cluster.core.telemetry.calls import OK
@@ -44,8 +42,6 @@ class Observer:
         self._faults: Final = faults
         self._workers_run: Final = set[str]()
         self._alive_together: Final = set[frozenset[str]]()
-        self._last_start: WorkerStart | None = None
-        self._early_check = ""
         self._origin_depth: Final = sys.get_coroutine_origin_tracking_depth()
         self._tracer: Final = ErrorTracer(world.supervisor.patches)
         self._mistakes: Final = Counter[Mistake]()
@@ -54,7 +50,6 @@ class Observer:
         """By id: the error, whether a fault can explain it, and the place of a worker's mistake."""
         patches = world.supervisor.patches
         patches.redirect(WorkerThread, "run", self._run_thread)
-        patches.redirect(WorkerSupervisor, "start", self._start_worker)
         patches.redirect(ClusterError, "__init__", self._create_error)
         patches.redirect(SentCommand, "after", self._end_redis_command)
         patches.set(ClusterError, "__del__", lambda error: self._judge(error))  # noqa: PLW0108 - a function binds
@@ -62,15 +57,8 @@ class Observer:
         for name in sys.modules.keys() & REDIS_CLIENTS if world.supervisor.redis else ():
             patches.redirect(sys.modules[name].DataError, "__init__", self._create_data_error)
 
-    def _start_worker(self, _: Process, start: Any, owner: Any, *args: Any, **kwargs: Any) -> Any:
-        __tracebackhide__ = True
-        self._last_start = WorkerStart.of_caller() or self._last_start
-        return start(owner, *args, **kwargs)
-
     def _run_thread(self, process: Process, run: Callable[..., None], thread: object) -> None:
         self._workers_run.add(process.name)
-        if (start := self._last_start) is not None:
-            self._last_start, self._early_check = None, start.early_check()
         workers = self._world.supervisor.workers.values()
         self._alive_together.add(frozenset(each.name for each in workers if each.process.is_alive))
         sys.set_coroutine_origin_tracking_depth(self._origin_depth)  # each thread has its own
@@ -140,9 +128,8 @@ class Observer:
         together = {pair for names in self._alive_together for pair in permutations(names, 2)}
         apart = {*permutations(supervisor.workers, 2)} - together
         blocks = self._faults.blocks if len(points) < POINTS_KEPT else ()
-        examples = dict(facts_of(points, blocks, apart))
-        if self._early_check:
-            examples[Fact.CHECKED_EARLY] = self._early_check
+        has_data = supervisor.simulation.has_fixture_data
+        examples = dict(facts_of(points, blocks, apart, has_fixture_data=has_data))
         examples.update((Fact.HAD_FAULT, each.text) for each in run.events if _is_fault(each))
         return Tally(
             seeds=1,

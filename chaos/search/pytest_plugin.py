@@ -1,20 +1,16 @@
 """The pytest options and hooks for `chaos.test`.
 
 Pytest loads this file in every project that has the package, even one with its own `chaos`. So it
-is installed as `pytest_hypercache_chaos`, and imports nothing of ours.
+is installed as `pytest_hypercache_chaos`, and imports ours only for a simulated test.
 
-The order of a set of strings depends on the interpreter's hash seed, and a random one cannot be
-passed to a replay. So a session that has collected a simulated test ends before any fixture runs,
-and starts again with a fixed seed. xdist does not collect before it starts its workers, so they
-always get a random seed that has a number.
+The order of a set of strings depends on the interpreter's hash seed, so a replay command names it
+if it is known: from the environment, or because this plugin has drawn it for xdist's workers.
 """
 
-import atexit
 import os
-import subprocess
 import sys
 from collections.abc import Callable
-from pathlib import Path
+from importlib import import_module
 
 import pytest
 
@@ -24,24 +20,9 @@ HASH_SEED = "PYTHONHASHSEED"
 IS_OURS = "PYTEST_HYPERCACHE_HASH_SEED"
 """Marks a hash seed that this plugin has set, and that the tests' own subprocesses must not get."""
 
-_environment = dict(os.environ)  # before a conftest or a plugin changes it
-_hash_seed = "" if sys.flags.ignore_environment else _environment.get(HASH_SEED, "")
-_hash_seed = _hash_seed if _hash_seed.isdecimal() else ""
+_hash_seed = "" if sys.flags.ignore_environment else os.environ.get(HASH_SEED, "")
 if os.environ.pop(IS_OURS, None):
     os.environ.pop(HASH_SEED, None)
-_restart_in = list[Path]()
-
-
-@atexit.register  # this early, it runs after the project's own exit handlers
-def _restart() -> None:
-    for folder in _restart_in:
-        os.chdir(folder)
-        sys.stdout.flush()
-        command = [sys.executable, *sys.orig_argv[1:]]
-        environment = _environment | {HASH_SEED: "0", IS_OURS: "1"}
-        if os.name == "posix":
-            os.execve(sys.executable, command, environment)  # noqa: S606 - this program
-        os._exit(subprocess.call(command, env=environment))  # noqa: S603 - this program
 
 
 def pytest_addoption(parser: "pytest.Parser") -> None:
@@ -55,7 +36,7 @@ def pytest_addoption(parser: "pytest.Parser") -> None:
 
 def pytest_configure(config: "pytest.Config") -> None:
     """Provide the hash seed for replay commands."""
-    vars(config)["hypercache_hash_seed"] = _hash_seed
+    vars(config)["hypercache_hash_seed"] = _hash_seed if _hash_seed.isdecimal() else ""
 
 
 @pytest.hookimpl(optionalhook=True)
@@ -65,18 +46,10 @@ def pytest_xdist_setupnodes() -> None:
         os.environ.update({HASH_SEED: str(hash(HASH_SEED) % 2**32), IS_OURS: "1"})  # still random
 
 
-@pytest.hookimpl(trylast=True)
-def pytest_collection_modifyitems(config: "pytest.Config", items: "list[pytest.Item]") -> None:
-    """Restart with a fixed hash seed, unless a debugger or another program has started pytest."""
-    program, *arguments = sys.orig_argv[-len(config.invocation_params.args) - 1 :]
-    is_command = Path(program).stem == "pytest" and (*arguments,) == config.invocation_params.args
-    is_possible = is_command and not sys.flags.ignore_environment and "pydevd" not in sys.modules
-    if is_possible and not (_hash_seed or config.option.collectonly) and any(map(_search, items)):
-        if reporter := config.pluginmanager.get_plugin("terminalreporter"):
-            reporter.write_line(f"restarting with {HASH_SEED}=0, so that simulated tests replay")
-            config.pluginmanager.unregister(reporter)
-        _restart_in.append(config.invocation_params.dir)
-        pytest.exit("restarting")
+def pytest_collection_finish(session: "pytest.Session") -> None:
+    """Add the hooks that guard fixtures, if a simulated test is going to run."""
+    if any(map(_search, session.items)):
+        import_module("chaos.search.fixture_guard").add_hooks(session.config)
 
 
 def _search(item: "pytest.Item") -> "Callable[[pytest.Item], None] | None":

@@ -31,7 +31,7 @@ from chaos.runner.scenario import NeverAwaited, Scenario
 from chaos.search.doubts import checked_intended, doubts_of_search, objection
 from chaos.search.findings import LEFTOVER, SearchFinding, is_repeatable, shrink
 from chaos.search.fixture_cache import FixtureCache
-from chaos.search.fixture_guard import FixtureGuard, guard_fixtures
+from chaos.search.fixture_guard import FixtureGuard
 from chaos.search.systematic import RUNS_PER_SEED
 from chaos.search.tally import Tally
 from chaos.search.timeline import steps
@@ -62,8 +62,8 @@ OUTSIDE: Final = "outside the test function"
 UNEXPECTED_PASS: Final = re.compile(r"\[XPASS\(strict\)]|(Failed: )?Unexpected success")
 """Unreported runs never raise, so pytest says this if their test is expected to fail."""
 RANDOM_HASH_SEED: Final = (
-    "This process has a random hash seed. If the code iterates over a set, the replay may pass: "
-    "search again with PYTHONHASHSEED=0."
+    "If the replay passes, your code depends on the order of a set. This process has a random hash "
+    "seed: search again with PYTHONHASHSEED=0."
 )
 NO_PLUGIN: Final = "chaos.test needs pytest with its plugin: pass `-p pytest_hypercache_chaos`"
 
@@ -172,7 +172,7 @@ class _Test:
         __tracebackhide__ = True
         if self._interruption is not None and self._is_setup_interrupted:
             raise self._interruption
-        self._guard = guard_fixtures(self._item, self._scenario.redis)
+        self._guard = FixtureGuard(self._item, self._scenario.redis)
 
     def phase_ended(self, call: "pytest.CallInfo[None]") -> None:
         """Notice an interruption, and report the duration of the whole search."""

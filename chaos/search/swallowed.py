@@ -1,36 +1,47 @@
 """Finds the assertions and programming errors that workers raise and then swallow.
 
 Each exception that passes through a frame of the application is noted. When the run is over, its
-traceback begins at the frame that caught it. `except KeyError` there shows that the error was
-expected, but `except Exception` does not, and neither does a task that keeps it.
+traceback begins at the frame that caught it. `except TypeError` there shows that the error was
+expected, but `except Exception` does not, and neither does a task that keeps it. An error that the
+application logs is not swallowed. An assertion still is, since only the test's result shows it.
 """
 
 import ast
-import dis
+import builtins
 import linecache
+import logging
 import re
 import sys
 import traceback
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import lru_cache
 from inspect import CO_COROUTINE
-from types import FrameType, TracebackType
-from typing import Final
+from itertools import takewhile
+from operator import attrgetter
+from types import CodeType, FrameType, TracebackType
+from typing import Any, Final
+
+from loguru import logger
 
 from chaos.errors import NotPossible
 from chaos.search.tally import Mistake
 from chaos.simulated.workers.patches import Patches, is_application
 from chaos.simulated.workers.points import is_importing, is_own, point_in
+from chaos.simulated.workers.process import Process
 from chaos.simulated.workers.threads import is_unwinding
 
 ERRORS_KEPT: Final = 100
 PROGRAMMING_ERRORS: Final = frozenset({
-    AttributeError, ImportError, IndexError, KeyError, ModuleNotFoundError, NameError, TypeError,
-    UnboundLocalError, ValueError, ZeroDivisionError,
+    AttributeError, ImportError, ModuleNotFoundError, NameError, TypeError, UnboundLocalError,
 })  # fmt: skip
 """Without their subclasses, which libraries define for errors that callers should expect."""
 BROAD: Final = frozenset({"Exception", "BaseException"})
+LOGGING: Final = (
+    *attrgetter("info", "warning", "error", "critical", "log")(logging.Logger),
+    *attrgetter("info", "warning", "error", "critical", "exception")(logger),
+)
+"""Without `debug`, with which libraries log anything that a handler does."""
 RAISING_AGAIN: Final = ("chaos.", "outcome.", "trio.")
 """The packages that catch an error only to report it."""
 TOOL_IDS: Final = (4, 3, sys.monitoring.OPTIMIZER_ID)
@@ -45,7 +56,9 @@ class ErrorTracer:
     """
 
     def __init__(self, patches: Patches) -> None:
-        self._errors: Final = dict[object, BaseException]()
+        self._errors = dict[object, BaseException]()
+        self._unwound: Final = set[tuple[int, FrameType]]()
+        """The coroutines that those errors have ended, each with the id of its error."""
         monitoring = sys.monitoring
         tool = next((each for each in TOOL_IDS if monitoring.get_tool(each) is None), None)
         if tool is None:
@@ -54,11 +67,17 @@ class ErrorTracer:
         monitoring.use_tool_id(tool, "chaos")
         patches.callback(monitoring.free_tool_id, tool)  # which also removes its callback
         monitoring.register_callback(tool, monitoring.events.RAISE, self._on_raise)
-        monitoring.set_events(tool, monitoring.events.RAISE)
+        monitoring.register_callback(tool, monitoring.events.PY_UNWIND, self._on_unwind)
+        monitoring.set_events(tool, monitoring.events.RAISE | monitoring.events.PY_UNWIND)
+        monitoring.register_callback(tool, monitoring.events.PY_START, self._on_log)
+        for function in LOGGING:  # a wrapper would change the caller that a record names
+            monitoring.set_local_events(tool, function.__code__, monitoring.events.PY_START)
+        patches.redirect(builtins, "print", self._print)
 
     def _on_raise(self, _code: object, _offset: int, error: BaseException) -> None:
         frame = sys._getframe(1)  # noqa: SLF001 - documented
         if is_own(frame) and is_application():
+            self._forget(error.__cause__)
             self._note(frame, error)
 
     def _note(self, frame: FrameType, error: BaseException) -> None:
@@ -69,40 +88,45 @@ class ErrorTracer:
         if not _is_named(error, _handlers(frame, frame.f_lineno)):
             self._errors[type(error), frame.f_code, frame.f_lineno] = error
 
+    def _on_unwind(self, code: CodeType, _offset: int, error: BaseException) -> None:
+        if self._errors and code.co_flags & CO_COROUTINE and error in self._errors.values():
+            self._unwound.add((id(error), sys._getframe(1)))  # noqa: SLF001 - documented
+
+    def _print(self, _: Process, show: Callable[..., None], /, *args: Any, **kwargs: Any) -> None:
+        self._on_log()
+        show(*args, **kwargs)
+
+    def _on_log(self, *_: object) -> None:
+        """Forget the error that is being handled, unless only a framework is logging it."""
+        if (error := sys.exception()) is not None and error.__traceback__:
+            catcher = error.__traceback__.tb_frame
+            stack = (frame for frame, _ in traceback.walk_stack(sys._getframe()))  # noqa: SLF001 - documented
+            if any(map(is_own, (catcher, *takewhile(lambda each: each is not catcher, stack)))):
+                self._forget(error)
+
+    def _forget(self, error: BaseException | None) -> None:
+        if error is not None and not isinstance(error, AssertionError):
+            self._errors = {key: each for key, each in self._errors.items() if each is not error}
+
     def swallowed(self, reported: BaseException | None) -> Iterator[Mistake]:
         """After the run, yield the errors that no handler has expected."""
-        errors = [each for each in self._errors.values() if each is not reported]
-        self._errors.clear()
+        errors, self._errors = [each for each in self._errors.values() if each is not reported], {}
         for error in errors:
-            if (step := error.__traceback__) and _is_swallowed(error, step):
+            if (step := error.__traceback__) and self._is_swallowed(error, step):
                 place = point_in("", [*traceback.walk_tb(step)][::-1])
                 catcher = point_in("", [(step.tb_frame, step.tb_lineno)])
                 where = "there" if catcher.place == place.place else f"at {catcher.place}"
                 text = str(error).partition("\n")[0] or place.source
                 how = f"{where if catcher.source else 'by a library'}: {text:.300}"
                 yield Mistake(type(error).__name__, place.place, how)
+        self._unwound.clear()
 
-
-def _is_swallowed(error: BaseException, catcher: TracebackType) -> bool:
-    names, origin = _handlers(catcher.tb_frame, catcher.tb_lineno), catcher
-    while origin.tb_next:
-        origin = origin.tb_next
-    frame = catcher.tb_frame
-    if _is_named(error, names) or frame.f_globals.get("__name__", "").startswith(RAISING_AGAIN):
-        return False
-    if isinstance(error, AssertionError):
-        return True
-    is_mock = origin.tb_frame.f_globals.get("__name__") == "unittest.mock"
-    is_raised = _operation(origin.tb_frame, origin.tb_lasti) == "RAISE_VARARGS"
-    if is_raised and (is_own(origin.tb_frame) or is_mock or type(error) is ValueError):
-        return False  # on purpose; libraries also use ValueError for missing or unexpected data
-    # If the error has left the frame, C code has caught it: a task, or a builtin like `hasattr`.
-    has_left = not _operation(frame, frame.f_lasti).startswith("RETURN")
-    return bool(BROAD & names or (has_left and frame.f_code.co_flags & CO_COROUTINE))
-
-
-def _operation(frame: FrameType, offset: int) -> str:
-    return dis.opname[frame.f_code.co_code[offset]]
+    def _is_swallowed(self, error: BaseException, catcher: TracebackType) -> bool:
+        names = _handlers(frame := catcher.tb_frame, catcher.tb_lineno)
+        if _is_named(error, names) or frame.f_globals.get("__name__", "").startswith(RAISING_AGAIN):
+            return False
+        is_kept_by_task = (id(error), frame) in self._unwound
+        return isinstance(error, AssertionError) or bool(BROAD & names) or is_kept_by_task
 
 
 def _is_named(error: BaseException, names: set[str]) -> bool:

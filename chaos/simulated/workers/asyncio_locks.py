@@ -6,7 +6,6 @@ events and queues are separate too.
 """
 
 import pkgutil
-import sys
 from asyncio import mixins
 from collections import deque
 from typing import Any, Final
@@ -35,12 +34,21 @@ def separate_asyncio_locks(patches: Patches) -> None:
     """Store the attributes of the synchronization primitives by process."""
     for name in {name for kind in _ASYNCIO for name in expected_names(f"asyncio:{kind}")}:
         patches.set(mixins._LoopBoundMixin, name, _PerProcess(name))  # noqa: SLF001 - their base class
-    for owner in (*(f"trio:{kind}" for kind in _TRIO), *(_ANYIO if "anyio" in sys.modules else ())):
-        for name in expected_names(owner):
-            kind = pkgutil.resolve_name(owner)
-            patches.set(kind, name, _PerProcess(name, vars(kind).get(name)))
     for kind in _TRIO:
+        _separate(patches, f"trio:{kind}")
         patches.redirect(pkgutil.resolve_name(f"trio:{kind}"), "__init__", _create)
+
+
+def separate_anyio_locks(patches: Patches) -> None:
+    """Do the same for anyio."""
+    for owner in _ANYIO:
+        _separate(patches, owner)
+
+
+def _separate(patches: Patches, owner: str) -> None:
+    for name in expected_names(owner):
+        kind = pkgutil.resolve_name(owner)
+        patches.set(kind, name, _PerProcess(name, vars(kind).get(name)))
 
 
 def _create(_: Process, create: Any, new: object, /, *args: Any, **kwargs: Any) -> None:

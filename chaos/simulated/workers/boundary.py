@@ -76,9 +76,11 @@ class Fixtures(OutsideRules):
         open_redis: with `redis=True`, connects to the Redis of fixtures.
         jobs: those that the test has given to real thread pools.
         older_threads: the other threads from before the test.
+        foreign_threads: those that the shared fixtures of ordinary tests have started.
     """
 
     current: "Fixtures | None" = None
+    foreign_threads: Final = WeakSet[threading.Thread]()
 
     def __init__(self) -> None:
         super().__init__()
@@ -90,6 +92,8 @@ class Fixtures(OutsideRules):
         """Leave a debugger alone, and a library's own work in a thread from before the test."""
         if getattr(thread := threading.current_thread(), "is_pydev_daemon_thread", False):
             return False
+        if thread in self.foreign_threads:  # a pool can still run a job for the test
+            return "concurrent.futures.thread" in calling_modules()
         return thread not in self.older_threads or any(
             is_own(frame) or frame.f_globals.get("__name__", "").startswith(_SERVING_OTHERS)
             for frame, _ in traceback.walk_stack(sys._getframe())  # noqa: SLF001 - documented
@@ -104,7 +108,7 @@ class Fixtures(OutsideRules):
         self.jobs.clear()
 
         def end() -> None:
-            _left_running.update({*threading.enumerate()} - others)
+            _left_running.update({*threading.enumerate()} - others - {*self.foreign_threads})
             late = futures.wait([each for each in self.jobs if not each.done()], JOBS_S).not_done
             for each in late:
                 each.cancel()
@@ -112,9 +116,9 @@ class Fixtures(OutsideRules):
 
         return end
 
-    def is_exempt(self) -> bool:
-        """Whether the caller needs no declarations. Local nodes belong to the test."""
-        return any(each.startswith("cluster.local.") for each in calling_modules())
+    def is_exempt(self, *, is_redis: bool) -> bool:  # noqa: ARG002 - for subclasses
+        """Whether the caller needs no declarations."""
+        return False
 
 
 Host = Process | Fixtures
@@ -210,7 +214,10 @@ def is_allowed(host: Host, service: str) -> bool:
     if any(_has_alias(_names_of(each), service) for each in _at_port(django_databases(), service)):
         declared[0].add(service)
         return True
-    return isinstance(host, Fixtures) and host.is_exempt()
+    if isinstance(host, Process):
+        return False
+    is_local_node = any(each.startswith("cluster.local.") for each in calling_modules())
+    return is_local_node or host.is_exempt(is_redis=is_redis)
 
 
 def _has_alias(services: set[str], service: str) -> bool:
@@ -358,6 +365,8 @@ def record(process: Process, kind: tuple[str, str], name: str) -> None:
     if process.environment is None or not process.is_alive or is_declared(process, name):
         return
     if len(simulation.escapes) == ESCAPES_KEPT or is_importing():
+        return
+    if "logging.handlers" in calling_modules():  # no result depends on a `QueueListener`
         return
     (what, advice), point = kind, point_here("")
     remedy = f'{advice}, or declare it with world.allow_real("{name}").'

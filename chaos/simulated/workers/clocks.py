@@ -47,6 +47,8 @@ REAL_TIME_USERS: Final = {"_pytest", "loguru", "multiprocessing", "psycopg", "su
 """Packages that always get the real time, because they time real waits or the nodes' log."""
 WAITERS: Final = {"queue", "threading"}
 """Packages that get the real time unless their waits are simulated."""
+UUID_NODE: Final = 0x0200_0000_0001
+"""The hardware address in a `uuid1`."""
 _CLASSES: Final = (dt.datetime, dt.date)
 
 
@@ -137,7 +139,8 @@ def _start(patches: Patches) -> _Clock:
     _active.append(_active[-1] if _active else _Clock())
     patches.callback(_active.pop)
     for name in expected_names("uuid"):
-        patches.set(uuid, name, None)  # or uuid7 would continue from an earlier test's time
+        # Otherwise uuid1 reads the clock in C, and uuid7 continues from an earlier test's time.
+        patches.set(uuid, name, UUID_NODE if name == "_node" else None)
     replaced = patches.enter_context(Patches())
 
     def with_originals(function: Callable[[], None]) -> None:

@@ -12,7 +12,7 @@ from importlib import import_module
 from typing import Any, Final
 
 from chaos.simulated.workers.asyncio_client import simulate_asyncio_client
-from chaos.simulated.workers.asyncio_locks import separate_asyncio_locks
+from chaos.simulated.workers.asyncio_locks import separate_anyio_locks, separate_asyncio_locks
 from chaos.simulated.workers.loop import Future, Loop, OrderedWeakSet
 from chaos.simulated.workers.loop_bridge import NEEDS_ASYNCIO_RUN, refuse_on_trio
 from chaos.simulated.workers.origins import called_from_here
@@ -53,8 +53,6 @@ def _redirect_asyncio(patches: Patches) -> None:
         patches.redirect(uvloop, "new_event_loop", _new_loop)
         patches.redirect(uvloop, "run", _run_uvloop)
         patches.redirect(uvloop.Loop, "run_forever", _run_loop)  # before it opens its signal socket
-    if "anyio" in sys.modules:
-        _simulate_anyio(patches)
     separate_asyncio_locks(patches)
 
 
@@ -142,7 +140,9 @@ def _chain(process: Process, chain: Callable[..., None], source: Any, target: An
         process.simulation.unread[target] = process, "a coroutine"  # `run_coroutine_threadsafe`
 
 
-def _simulate_anyio(patches: Patches) -> None:
+def simulate_anyio(patches: Patches) -> None:
+    """Make anyio's locks, cancellation and threads follow the simulation."""
+    separate_anyio_locks(patches)
     backend = import_module("anyio._backends._asyncio")
     if expects("anyio._backends._asyncio:CancelScope", "_child_scopes"):
         patches.redirect(backend.CancelScope, "__init__", _scope)

@@ -25,11 +25,12 @@ from types import BuiltinFunctionType
 from typing import Any, Final
 
 from chaos.simulated.workers.boundary import record, record_real_thread
+from chaos.simulated.workers.escapes import calling_modules
 from chaos.simulated.workers.in_place import replace_in_class
 from chaos.simulated.workers.patches import Patches, current_process, current_worker
 from chaos.simulated.workers.process import Process
 from chaos.simulated.workers.threads import WorkerThread, current_worker_thread
-from chaos.simulated.workers.waits import wait_until, wake
+from chaos.simulated.workers.waits import REAL_WAIT_S, wait_until, wake
 
 REAL_HOLD_S: Final = 0.05
 """Real seconds to wait for a lock that a real thread holds, before waiting in virtual time."""
@@ -74,6 +75,14 @@ def _seconds(blocking: bool, timeout: float) -> float:
     return 0.0 if not blocking else math.inf if timeout == -1 else timeout
 
 
+def _take(acquire: Callable[..., bool], lock: object, timeout_s: float) -> bool:
+    """Take a real lock. A real thread that logs will release it, however slow the machine is."""
+    if (is_taken := acquire(lock, False)) or not timeout_s:
+        return is_taken
+    limit_s = REAL_WAIT_S if "logging" in calling_modules() else REAL_HOLD_S
+    return acquire(lock, True, min(timeout_s, limit_s))
+
+
 def _is_held_elsewhere(process: Process, holders: Any) -> bool:
     """Whether another living worker is among the holders, which deserves a warning."""
     if is_held := any(each is not process and each.is_alive for each in holders):
@@ -106,8 +115,7 @@ def _acquire(lock: Any, blocking: bool = True, timeout: float = -1) -> bool:
     timeout_s = _seconds(blocking, timeout)
 
     def attempt() -> bool:
-        wait_s = 0 if _holders.get(lock) else min(timeout_s, REAL_HOLD_S)
-        if _LOCK["acquire"](lock, True, wait_s):
+        if _take(_LOCK["acquire"], lock, 0 if _holders.get(lock) else timeout_s):
             _holders[lock] = {}
         else:
             holders = _holders.get(lock)
@@ -169,7 +177,7 @@ def _acquire_rlock(lock: Any, blocking: bool = True, timeout: float = -1) -> boo
     def attempt() -> bool:
         if owner() or (not blocking and _is_held_elsewhere(process, _owners.get(lock, ()))):
             return False
-        if not _RLOCK["acquire"](lock, True, min(timeout_s, REAL_HOLD_S)):
+        if not _take(_RLOCK["acquire"], lock, timeout_s):
             return False
         if (thread := current_worker_thread()) is not None:
             _owners.setdefault(lock, {})[process] = thread

@@ -68,6 +68,7 @@ class ProcessGlobals(trio.abc.Instrument):
         """By process (None for the test) and container. The state keeps the id unique."""
         trio.lowlevel.add_instrument(self)
         simulation.after_run.callback(self._switch, None)
+        self._switch(OWNER.get())  # if a worker is importing the library
 
     def before_task_step(self, task: trio.lowlevel.Task) -> None:
         """Switch if necessary. Servers and the network use none of this state."""

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from contextvars import Context, copy_context
 from functools import partial
+from importlib import _bootstrap
 from typing import Any, Final
 
 import trio
@@ -19,9 +20,10 @@ from chaos.simulated.workers.clients import simulate_clients
 from chaos.simulated.workers.clocks import simulate_clock
 from chaos.simulated.workers.concurrency import shut_down, simulate_threading, threads_to_join
 from chaos.simulated.workers.connections import guard_connections
-from chaos.simulated.workers.event_loops import simulate_asyncio
+from chaos.simulated.workers.event_loops import simulate_anyio, simulate_asyncio
 from chaos.simulated.workers.exits import Leftovers, exit_handlers, simulate_exits
 from chaos.simulated.workers.patches import Patches, enter_simulation, simulate_runtime
+from chaos.simulated.workers.points import is_importing
 from chaos.simulated.workers.pools import simulate_pools
 from chaos.simulated.workers.private_names import check_support
 from chaos.simulated.workers.process import OWNER, Gates, Process, Simulation, is_failed_check
@@ -38,6 +40,9 @@ from cluster.client.drivers.limits import FRAME_BYTES_MAX
 from cluster.environment import SimulatedEnvironment, random_stream
 from cluster.errors import ClusterError
 from cluster.net.interface import ConnectionLimits
+lazy from chaos.simulated.workers.celery import simulate_celery
+lazy from chaos.simulated.workers.django import simulate_django
+lazy from chaos.simulated.workers.sqlalchemy import simulate_sqlalchemy
 
 RESTART_S: Final = 1.0
 """The time between an error that `restart_on` declares and the restart."""
@@ -266,7 +271,12 @@ class WorkerSupervisor:
         self.patches: Final = Patches()
         self.is_active = False
         self.redis: RedisServer | None = None
-        self._has_django = self._has_celery = self._has_sqlalchemy = False
+        self._adapters: Final[dict[str, Callable[[Patches], None]]] = {
+            "anyio": lambda patches: patches.reuse(simulate_anyio),
+            "django.conf": lambda patches: simulate_django(patches),  # noqa: PLW0108 - a lazy import
+            "sqlalchemy": lambda patches: simulate_sqlalchemy(patches),  # noqa: PLW0108 - a lazy import
+        }
+        """Those that wait for the application to import their module."""
         self._unfinished: list[Process] = []
 
     def activate(self) -> None:
@@ -288,27 +298,28 @@ class WorkerSupervisor:
             Leftovers(self.simulation)
             simulate_clients(self.patches)
             self.patches.reuse(detect_escapes)
-        if "django.conf" in sys.modules and not self._has_django:
-            from chaos.simulated.workers.django import simulate_django  # noqa: PLC0415 - optional
+            self.patches.redirect(_bootstrap, "_find_and_load", self._import)
+        self._adapt()
 
-            self._has_django = True
-            simulate_django(self.patches)
-        if "celery" in sys.modules and self.redis is not None and not self._has_celery:
-            from chaos.simulated.workers.celery import simulate_celery  # noqa: PLC0415 - optional
+    def _adapt(self) -> None:
+        for name in [name for name in self._adapters if name in sys.modules]:
+            if adapt := self._adapters.pop(name, None):  # an adapter's own imports lead here too
+                adapt(self.patches)
 
-            self._has_celery = True
-            simulate_celery(self.patches, self.simulation)
-        if "sqlalchemy" in sys.modules and not self._has_sqlalchemy:
-            from chaos.simulated.workers.sqlalchemy import simulate_sqlalchemy  # noqa: PLC0415 - optional
-
-            self._has_sqlalchemy = True
-            simulate_sqlalchemy(self.patches)
+    def _import(self, _: Process, load: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+        """Adapt a library that is imported during the run, so that the first run is like others."""
+        __tracebackhide__ = True
+        module = load(*args, **kwargs)
+        if any(name in sys.modules for name in self._adapters) and not is_importing():
+            on_loop(self.activate)
+        return module
 
     def simulate_redis(self, addresses: Addresses = True) -> None:
         """Send Redis connections to in-memory servers, or to the ordered port of the nodes."""
         self.activate()
         self.redis = RedisServer(self.simulation, self.patches, addresses)
         simulate_redis_py(self.patches)
+        self._adapters["celery"] = lambda patches: simulate_celery(patches, self.simulation)
 
     def start(self, function: Any, *arguments: Any, restart_on: Errors = ()) -> SimulatedWorker:
         """Start a new worker."""

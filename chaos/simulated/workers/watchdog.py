@@ -1,15 +1,21 @@
-"""Interrupts a worker that stops the whole simulation by spinning or by really blocking."""
+"""Interrupts a worker that stops the whole simulation by spinning or by really blocking.
+
+Invariant: a thread that gets any CPU time is judged by that alone, however slow the machine is.
+"""
 
 import ctypes
 import sys
 import threading
 import time
 import traceback
-from types import FrameType
 from typing import Final, Self
 
 HANG_S: Final = 10.0
-"""Real seconds for which a worker may run without waiting for anything simulated."""
+"""CPU seconds for which a worker may run without waiting for anything simulated."""
+BLOCKED_FACTOR: Final = 3
+"""It may block this much longer, since a declared service may be slow."""
+PROGRESS_S: Final = 0.001
+"""The CPU time in one tick that shows progress. Our own polling takes a tenth of that."""
 TICK_S: Final = 0.1
 
 
@@ -22,7 +28,8 @@ class WorkerHung(AssertionError):
 
     def __init__(self, name: str, stack: str) -> None:
         super().__init__(
-            f"{name} hangs: it has not slept or used the cache for {HANG_S:g} real seconds. "
+            f"{name} hangs: it has used {HANG_S:g} CPU seconds, or blocked for "
+            f"{BLOCKED_FACTOR * HANG_S:g} seconds, without sleeping or using the cache. "
             "Workers and their threads run one at a time, so they cannot wait for each other in a "
             f"busy loop, or on a socket, a pipe or another real resource. Its stack:\n{stack}"
         )
@@ -52,27 +59,23 @@ class Watchdog:
         self._thread.join()
 
     def _run(self) -> None:
-        """Add up CPU time and blocked time, but not the time lost to a busy machine."""
-        step, places, cpu_s, waited_s = self.step, list[object](), 0.0, 0.0
+        """Count ticks instead of reading the wall clock, which also runs while we are stopped."""
+        step, cpu_s, used_s, blocked_s = self.step, 0.0, 0.0, 0.0
         while not self._stopped.wait(TICK_S):
-            before, cpu_before_s, cpu_s = places, cpu_s, time.process_time()
+            before_s, cpu_s = cpu_s, time.process_time() - time.thread_time()
             if self.step is None or self.step is not step or _is_debugging():
-                step, waited_s = self.step, 0.0
+                step, used_s, blocked_s = self.step, 0.0, 0.0
                 continue
-            places = [(frame.f_code, frame.f_lasti) for frame in _frames()]
-            waited_s += TICK_S if places == before else cpu_s - cpu_before_s
-            if waited_s >= HANG_S:
-                waited_s = 0.0
+            used_s += cpu_s - before_s
+            blocked_s = blocked_s + TICK_S if cpu_s - before_s < PROGRESS_S else 0.0
+            if used_s >= HANG_S or blocked_s >= BLOCKED_FACTOR * HANG_S:
+                step = None
                 interrupt(self._watched, Hung)
 
 
-def _frames() -> list[FrameType]:
+def _is_debugging() -> bool:
     frames = sys._current_frames()  # noqa: SLF001 - documented
     del frames[threading.get_ident()]  # a reference cycle would keep the workers' objects alive
-    return list(frames.values())
-
-
-def _is_debugging() -> bool:
-    stacks = map(traceback.walk_stack, _frames())
+    stacks = map(traceback.walk_stack, frames.values())
     modules = {frame.f_globals.get("__name__") for stack in stacks for frame, _ in stack}
     return not modules.isdisjoint(("bdb", "pydevd"))

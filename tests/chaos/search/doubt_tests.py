@@ -4,11 +4,15 @@ A useless test's docstring is a part of the advice that it must fail with.
 """
 
 import asyncio
+import json
 import logging
+import queue
 import time
+import traceback
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from logging.handlers import QueueHandler, QueueListener
 from unittest import mock
 
 import flask
@@ -16,6 +20,10 @@ import pytest
 import redis
 import redis.asyncio
 import trio
+from limits import RateLimitItemPerMinute
+from limits.storage import RedisStorage
+from limits.strategies import FixedWindowRateLimiter
+from loguru import logger
 
 import chaos
 
@@ -35,8 +43,14 @@ def count():
         store.incr("views")
 
 
+def hit_limit(user):
+    with suppress(redis.RedisError):
+        limiter = FixedWindowRateLimiter(RedisStorage(URL))
+        return limiter.hit(RateLimitItemPerMinute(1), user)
+
+
 async def race(world, function, *arguments, count=2):
-    await world.run_worker(store.set, "coupon:7", 1)
+    await world.run_worker(store.mset, {"coupon:7": 1, "views": 0})
     async with world.random_faults():
         return await world.run_workers(function, *arguments, count=count)
 
@@ -46,7 +60,7 @@ async def race(world, function, *arguments, count=2):
 
 @quick
 async def test_key_is_misspelt(world):
-    """wrote nothing in any run. They only made calls such as `GET coupon-7 -> nil`"""
+    """wrote nothing in any run, as in `GET coupon-7 -> nil`"""
     await race(world, redeem, "coupon-7")
 
 
@@ -80,18 +94,16 @@ async def test_key_is_misspelt_and_the_setup_is_in_the_faults(world):
         await world.run_workers(redeem, "coupon-7")
 
 
-@quick
-async def test_one_of_two_keys_is_misspelt(world):
-    """the workers miss a key of the setup: it writes 'coupon:7'"""
-    await world.run_worker(store.set, "views", 0)
-    await race(world, lambda: (count(), redeem("coupon-7")))
+@pytest.fixture
+def coupon():
+    store.set("coupon:7", 1)
 
 
 @quick
-async def test_checked_key_is_misspelt(world):
-    """but the workers use 'views'"""
-    await race(world, count)
-    assert int(await world.run_worker(store.get, "view") or 0) < 1
+async def test_key_of_a_fixture_is_misspelt(world, coupon):
+    """found nothing and wrote nothing"""
+    async with world.random_faults():
+        await world.run_workers(redeem, "coupon-7")
 
 
 @quick
@@ -115,48 +127,27 @@ async def test_workers_run_in_turn(world):
 
 
 @quick
-async def test_the_assertion_precedes_the_workers(world):
-    """ran before the workers"""
-    results = []
+async def test_different_workers_run_in_turn(world):
+    """c1 and c2 ran in turn"""
     async with world.random_faults():
-        workers = [world.start_worker(lambda: results.append(count())) for _ in range(2)]
-        assert len({*results}) == len(results)
-        for worker in workers:
-            await worker.wait()
+        for function in (count, redeem):
+            await world.start_worker(function).wait()
 
 
 @quick
-async def test_an_assertion_after_an_early_one_is_enough(world):
+async def test_requests_run_in_turn(world):
+    """c1 and c2 ran in turn"""
     async with world.random_faults():
-        workers = [world.start_worker(count) for _ in range(2)]
-        assert len(workers) == 2
-        results = [await worker.wait() for worker in workers]
-    assert len(results) == 2
+        for _ in range(2):
+            await world.run_worker(hit_limit, "ada")
 
 
 @quick
-async def test_one_worker_has_no_rival(world):
-    """nothing could race with `GET coupon:7"""
-    await race(world, redeem, count=1)
-
-
-@quick
-async def test_workers_have_their_own_keys(world):
-    """no two workers overlapped on a key"""
-    await world.run_worker(store.mset, {"a": 1, "b": 1})
-    async with world.random_faults():
-        for worker in [world.start_worker(redeem, code) for code in "ab"]:
-            await worker.wait()
-
-
-@quick
-async def test_second_worker_comes_too_late(world):
-    """no two workers overlapped on a key"""
-    await world.run_worker(store.set, "coupon:7", 1)
+async def test_only_the_setup_of_a_lone_worker_is_in_the_faults(world):
+    """no fault reached the code under test"""
     async with world.random_faults("pause"):
-        late = world.start_worker(lambda: (time.sleep(30), redeem()))
-        await world.run_worker(redeem)
-        await late.wait()
+        await world.run_worker(store.set, "coupon:7", 1)
+    await world.run_worker(redeem)
 
 
 @quick
@@ -218,10 +209,24 @@ async def test_argument_is_wrong(world):
 
 
 @quick
+async def test_fallback_hides_an_error(world):
+    """raised TypeError"""
+
+    def price():
+        try:
+            return store.get("views") + 1
+        except Exception:  # noqa: BLE001
+            logging.getLogger().debug("a miss")
+            return 0
+
+    await race(world, price)
+
+
+@quick
 async def test_framework_swallows_an_error(world):
     """was swallowed at flask/app.py:"""
     site = flask.Flask(__name__)
-    site.get("/")(lambda: (count(), {}["user"]))
+    site.get("/")(lambda: (count(), len(None)))
     await race(world, lambda: site.test_client().get("/"))
 
 
@@ -251,9 +256,9 @@ async def test_gather_swallows_an_error(world):
     await race(world, lambda: (count(), asyncio.run(work())))
 
 
-@chaos.test(**settings, intended="no_writes")
+@chaos.test(**settings, intended="early_check")
 async def test_trio_worker_swallows_an_error(world):
-    """intended=["no_writes", "swallowed_errors"]"""
+    """intended=["early_check", "swallowed_errors"]"""
 
     async def work():
         await trio.sleep(1)
@@ -304,8 +309,113 @@ async def test_race(world):
 
 @quick
 async def test_a_key_with_another_id_is_missed(world):
-    await world.run_worker(store.set, "views", 0)
     await race(world, lambda: (count(), redeem("coupon:8")))
+
+
+@pytest.mark.parametrize("cached", [{}, {"price": 3}])
+@quick
+async def test_reads_fall_back_to_the_database(world, cached):
+    def price():
+        with suppress(redis.RedisError):
+            return int(store.get("price") or 3)
+        return 3
+
+    for key, value in cached.items():
+        await world.run_worker(store.set, key, value)
+    async with world.random_faults():
+        assert await world.run_workers(price) == [3, 3]
+
+
+@quick
+async def test_users_have_their_own_keys(world):
+    await world.run_worker(store.mset, {"coupon:a": 1, "coupon:b": 1})
+    async with world.random_faults("pause"):
+        workers = [world.start_worker(redeem, f"coupon:{user}") for user in "ab"]
+        assert [await worker.wait() for worker in workers] == [True, True]
+    assert await world.run_worker(store.get, "coupon:c") is None
+
+
+@quick
+async def test_one_worker_has_no_rival(world):
+    await race(world, redeem, count=1)
+
+
+@quick
+async def test_one_worker_calls_the_client_itself(world):
+    async with world.random_faults("pause"):
+        assert await world.run_worker(store.incr, "views") == 1
+
+
+@quick
+async def test_setup_and_check_are_in_the_faults(world):
+    async with world.random_faults("pause"):
+        await world.run_worker(store.set, "coupon:7", 1)
+        assert await world.run_worker(redeem)
+        assert not await world.run_worker(store.exists, "coupon:7")
+
+
+@quick
+async def test_a_library_limits_two_requests(world):
+    async with world.random_faults():
+        assert (await world.run_workers(hit_limit, "ada")).count(True) <= 1
+
+
+@pytest.mark.parametrize(
+    "log",
+    [logging.getLogger().exception, logger.warning, lambda _: traceback.print_exc()],
+    ids=["logging", "loguru", "traceback"],
+)
+@quick
+async def test_a_bad_event_is_logged_and_set_aside(world, log):
+    def consume():
+        while event := store.lpop("events"):
+            try:
+                store.incrby("total", json.loads(event)["amount"] + 0)
+            except Exception:  # noqa: BLE001
+                log("a bad event")
+                store.rpush("events:dead", event)
+
+    await world.run_worker(store.rpush, "events", '{"amount": 1}', '{"amount": null}', "{}")
+    async with world.random_faults("pause"):
+        await world.run_workers(consume)
+    assert await world.run_worker(store.llen, "events:dead") == 2
+
+
+@quick
+async def test_an_error_handler_logs(world):
+    site = flask.Flask(__name__)
+    site.get("/")(lambda: (count(), len(None)))
+    site.errorhandler(Exception)(lambda error: site.logger.error(error) or ("failed", 500))
+    await race(world, lambda: site.test_client().get("/"))
+
+
+@quick
+async def test_an_error_is_translated(world):
+    def parse():
+        try:
+            len(None)
+        except Exception as error:
+            raise LookupError from error
+
+    def work():
+        count()
+        with suppress(LookupError):
+            parse()
+
+    await race(world, work)
+
+
+@pytest.fixture(scope="module")
+def queued_log():
+    log, records = logging.getLogger("shop"), queue.Queue()
+    log.addHandler(QueueHandler(records))
+    with QueueListener(records, logging.NullHandler()):
+        yield log
+
+
+@quick
+async def test_logging_is_queued(world, queued_log):
+    await race(world, lambda: (queued_log.warning("a request"), count()))
 
 
 @quick
@@ -347,17 +457,15 @@ async def test_errors_are_expected(world, subtests):
             return getattr(object(), name)
 
     def refuse():
-        raise TypeError
+        raise ValueError
 
     def work():
         count()
         assert not hasattr(Lazy(), "size")
         with suppress(Exception):
-            with suppress(LookupError):
-                _ = {}["user"]
+            with suppress(TypeError):
+                len(None)
             refuse()
-        with suppress(Exception):
-            mock.Mock(side_effect=KeyError)()
 
     await race(world, work)
     with pytest.raises(TypeError):

@@ -152,7 +152,7 @@ class TestLateTeardown:
     async def test_passes_before_the_teardown(self, world):
         await world.run_worker(time.sleep, 0.1)
 
-    def test_refused_after_an_ordinary_test(self): ...
+    def test_passes_after_that_teardown(self): ...
 
 
 class TestRealFixtures:

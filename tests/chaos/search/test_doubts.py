@@ -1,11 +1,10 @@
 """A test that is useless by mistake fails with advice, and a replay command fails again."""
 
 import ast
-import os
 import re
 import shlex
-import subprocess
 import sys
+from collections import defaultdict
 from contextlib import ExitStack
 from itertools import filterfalse
 from pathlib import Path
@@ -33,7 +32,9 @@ def test_useless_tests_fail_with_their_advice_and_valid_ones_pass(tmp_path, runs
         if isinstance(node, ast.AsyncFunctionDef) and node.name.startswith("test_")
     }
     cases = ET.parse(tmp_path / "results.xml").iter("testcase")
-    failures = {case.get("name"): "".join(case.itertext()) for case in cases}
+    failures = defaultdict(str)
+    for case in cases:
+        failures[case.get("name").partition("[")[0]] += "".join(case.itertext())
     assert failures.keys() == advice.keys()
     wrong = {
         name: text
@@ -63,20 +64,18 @@ async def test_order(world):
 """
 
 
-@pytest.mark.parametrize("flags", [[], ["-p", "xdist.plugin", "-n", "1"]])
-def test_a_replay_has_the_same_order_of_sets(flags, tmp_path, monkeypatch):
+def test_a_replay_under_xdist_has_the_same_order_of_sets(tmp_path, monkeypatch):
     (tmp_path / "test_app.py").write_text(SET_ORDER)
     monkeypatch.delenv("PYTHONHASHSEED", raising=False)
-    out = run_pytest(tmp_path, *flags)
+    out = run_pytest(tmp_path, "-p", "xdist.plugin", "-n", "1")
     seed, arguments = re.search(r"replay: PYTHONHASHSEED=(\d+) pytest (.*)", out).groups()
     monkeypatch.setenv("PYTHONHASHSEED", seed)
     monkeypatch.setenv("REPLAY", "1")
     assert re.search(r"order \w{16}", out)[0] in run_pytest(tmp_path, *shlex.split(arguments))
 
 
-def test_a_program_that_calls_pytest_is_not_restarted(tmp_path):
+def test_a_failure_says_if_the_hash_seed_is_unknown(tmp_path, monkeypatch):
     (tmp_path / "test_app.py").write_text(SET_ORDER)
-    program = "import pytest; pytest.main(['-p', 'chaos.search.pytest_plugin']); print('went on')"
-    environment = os.environ | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PYTHONHASHSEED": ""}
-    out = subprocess.check_output([sys.executable, "-c", program], cwd=tmp_path, env=environment)
-    assert (out.count(b"went on"), b"has a random hash seed" in out) == (1, True)
+    monkeypatch.delenv("PYTHONHASHSEED", raising=False)
+    out = run_pytest(tmp_path)
+    assert ("replay: pytest " in out, "has a random hash seed" in out) == (True, True), out

@@ -47,6 +47,7 @@ async def test_script(world, scripted): ...
 @pytest.fixture(scope="module")
 def shared():
     store.flushall()
+    store.set("a", 1)
 
 @simulated
 async def test_shared(world, shared): ...

@@ -139,7 +139,7 @@ async def scenario(world):
 
 @pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning")
 def test_the_command_says_what_all_seeds_have_tested(written, capsys):
-    declared = written(f"{SWALLOWS}INTENDED = ['invalid_calls', 'no_overlap']")
+    declared = written(f"{SWALLOWS}INTENDED = ['invalid_calls']")
     assert main(["run", declared, "--seeds", "2", "--jobs", "1", "--json"]) == 0
     tested = json.loads(capsys.readouterr().out)["tested"]
     assert (tested["seeds"], tested["systematic_runs"]) == (2, 5)
@@ -153,7 +153,7 @@ def test_the_command_says_what_all_seeds_have_tested(written, capsys):
     ("intended", "flags", "code", "text"),
     [
         ((), [], 5, "InvalidKey was raised"),
-        ("invalid_calls", [], 2, 'intended=["invalid_calls", "no_overlap"]'),
+        ("no_overlap", [], 5, 'intended=["invalid_calls", "no_overlap"]'),
         ("invalid_calls", ["--seed", "1"], 0, "tested: 1 seed, "),
         ("invalid", [], 2, "intended takes any of"),
     ],

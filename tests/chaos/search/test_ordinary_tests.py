@@ -1,0 +1,96 @@
+"""A simulated test changes nothing for the ordinary tests of its suite, in any order."""
+
+import socket
+
+import pytest
+
+from tests.chaos.search.test_pytest import run_pytest
+
+pytestmark = pytest.mark.slow
+
+CONFTEST = """
+import queue, socket, threading, time
+import pytest, redis
+
+def note(text):
+    with open("notes", "a") as file:
+        print(text, file=file)
+
+note("conftest")
+service = socket.create_server(("127.0.0.1", 0))
+
+def reaches_the_real_port():
+    try:
+        redis.Redis(*REDIS, retry=None).get("k")
+    except redis.ConnectionError:
+        return True
+    return False
+
+@pytest.fixture(scope="session", autouse=True)
+def shared():
+    note(f"setup {reaches_the_real_port()} {time.time() > 1.75e9}")
+    yield
+    note(f"teardown {reaches_the_real_port()}")
+
+@pytest.fixture(scope="session", autouse=True)
+def poller():
+    jobs, results = queue.SimpleQueue(), queue.SimpleQueue()
+
+    def serve():
+        while jobs.get():
+            results.put(reaches_the_real_port())
+
+    threading.Thread(target=serve, daemon=True).start()
+    return lambda: jobs.put(True) or results.get(timeout=60)
+
+@pytest.fixture(scope="session")
+def late():
+    return reaches_the_real_port()
+
+@pytest.fixture(scope="session")
+def own_service():
+    socket.create_connection(service.getsockname()).close()
+    service.accept()[0].close()
+    yield
+    redis.Redis(*REDIS).flushall()
+"""
+TESTS = """
+import os, sys
+import pytest, redis, chaos
+
+store = redis.Redis(*REDIS)
+
+@pytest.fixture
+def polled(poller):
+    assert poller()
+
+@chaos.test(redis=True, seeds=2, systematic_runs=0)
+async def test_simulated(world, polled, own_service):
+    async with world.random_faults("pause"):
+        assert sorted(await world.run_workers(store.incr, "hits")) == [1, 2]
+
+@chaos.test(redis=True)
+async def test_refused(world, late): ...
+
+def test_ordinary(request, poller):
+    assert request.getfixturevalue("late") and poller()
+    assert sys.flags.hash_randomization and "PYTHONHASHSEED" not in os.environ
+"""
+
+
+@pytest.mark.parametrize(
+    ("order", "summary"),
+    [
+        (["simulated", "refused", "ordinary"], "2 passed, 1 error"),
+        (["ordinary", "simulated"], "2 passed in"),
+    ],
+)
+def test_ordinary_tests_notice_nothing(order, summary, tmp_path, monkeypatch):
+    monkeypatch.delenv("PYTHONHASHSEED", raising=False)
+    with socket.socket() as held:
+        held.bind(("127.0.0.1", 0))
+        (tmp_path / "conftest.py").write_text(f"REDIS = {held.getsockname()}{CONFTEST}")
+        (tmp_path / "test_app.py").write_text(f"REDIS = {held.getsockname()}{TESTS}")
+        out = run_pytest(tmp_path, "-rA", *(f"test_app.py::test_{name}" for name in order))
+    assert (summary in out, "PASSED test_app.py::test_ordinary" in out) == (True, True), out
+    assert (tmp_path / "notes").read_text() == "conftest\nsetup True True\nteardown True\n"
