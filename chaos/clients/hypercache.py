@@ -63,6 +63,9 @@ class Client(RecordingClient):
             return call.how
         return {"timeout": call.timeout_s}
 
+    def _stored_key(self, key: str) -> bytes:
+        return self.cache._prefix + key.encode()  # noqa: SLF001 - for calls that bypass the API
+
     def _last_chain(self) -> int:
         return self.cache.last_chain
 
@@ -74,21 +77,21 @@ class Client(RecordingClient):
         The client's API does not return it, so it is taken from the cache's memory. Another read
         may have replaced the value there meanwhile.
         """
-        near = self.cache._near  # noqa: SLF001 - see above
+        near, stored = self.cache._near, self._stored_key(key)  # noqa: SLF001 - see above
         if isinstance(near, SharedCache):
-            return self._shared_version(near, key, value)
-        entry = near._store.entries.get(key.encode()) if isinstance(near, NearCache) else None  # noqa: SLF001
+            return self._shared_version(near, stored, value)
+        entry = near._store.entries.get(stored) if isinstance(near, NearCache) else None  # noqa: SLF001
         if entry is None:
             return b""
         record = entry.record
         held = entry.value if record is None else self.cache._values.decode(record)  # noqa: SLF001
         return entry.stamp if text_of(held) == value else b""
 
-    def _shared_version(self, near: SharedCache, key: str, value: str) -> bytes:
+    def _shared_version(self, near: SharedCache, key: bytes, value: str) -> bytes:
         store, view = near._store, near._view  # noqa: SLF001 - as in `_near_version`
         if store is None or view is None:
             return b""
-        record, _ = store.get(key.encode(), view, -inf, -inf) or (b"", 0.0)
+        record, _ = store.get(key, view, -inf, -inf) or (b"", 0.0)
         if not record or not has_value(record):
             return b""
         held = self.cache._values.decode(record)  # noqa: SLF001
@@ -173,7 +176,7 @@ class Client(RecordingClient):
             level, deadline = cache._level_and_deadline(call.level, call.timeout_s)  # noqa: SLF001 - no public call
             body = cache._encode_value(_stored(value))  # noqa: SLF001
             fill = AtomicOperation(
-                level, deadline, [key.encode()], AtomicKind.ADD, [body], [CACHED]
+                level, deadline, [self._stored_key(key)], AtomicKind.ADD, [body], [CACHED]
             )
             self._filling.add(key)
             await cache._runner.run(fill, "add")  # noqa: SLF001

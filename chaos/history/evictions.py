@@ -25,17 +25,20 @@ class Evictions:
         """Return the number of the last known eviction in a node's current boot."""
         return self._last_taken.get(node, 0)
 
-    def take(self, node: str, body: Mapping[str, Any], now_s: float) -> bool:
-        """Record a node's answer to the topic `evictions`, and return whether it had new ones."""
-        for each in body["evictions"]:
-            key = each["key"]
+    def take(self, node: str, body: Mapping[str, Any], now_s: float, prefix: str = "") -> bool:
+        """Record a node's answer to the topic `evictions`, and return whether it had new ones.
+
+        Only keys with `prefix` count, and they are recorded without it.
+        """
+        rows = [each for each in body["evictions"] if str(each["key"]).startswith(prefix)]
+        for each in rows:
             at_s = max(0.0, now_s - each["age_s"])
             self.operations.append(
                 Operation(
                     number=0,
                     client=f"{node} evicts",
                     action=Action.DELETE,
-                    key=key if isinstance(key, str) else str(key),
+                    key=str(each["key"]).removeprefix(prefix),
                     invoke_s=at_s,
                     complete_s=now_s,
                     outcome=OperationOutcome.UNKNOWN,
@@ -44,7 +47,7 @@ class Evictions:
                 )
             )
         self._last_taken[node] = int(body["last"])
-        return bool(body["evictions"])
+        return bool(rows)
 
     def ended(self, node: str) -> None:
         """Forget the last number of a node that has exited: its next boot counts from 1."""

@@ -29,6 +29,8 @@ class Verdict(enum.StrEnum):
     """A part of the product failed though no fault had stopped it."""
     FAILED = "failed"
     """An assertion of the scenario did not hold, or its code raised another error."""
+    INTERRUPTED = "interrupted"
+    """Ctrl-C or SIGTERM ended the run."""
 
     @property
     def exit_code(self) -> int:
@@ -43,6 +45,7 @@ _EXIT_CODES: Final = {
     Verdict.NOT_LIVE: 3,
     Verdict.CRASHED: 5,
     Verdict.FAILED: 5,
+    Verdict.INTERRUPTED: 130,
 }
 
 

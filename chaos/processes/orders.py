@@ -9,7 +9,7 @@ The queue does not interpret orders.
 
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Final, TypeAlias
+from typing import Final, Protocol, TypeAlias, cast
 
 import attrs
 import trio
@@ -26,6 +26,22 @@ RESUME: Final[Arguments] = {"action": "resume"}
 """`PAUSE` and `RESUME` are sent as signals to the process, not as messages."""
 
 
+class Node(Protocol):
+    """What a world needs of a real node; see `NodeProcess`. `pid` tells its boots apart."""
+
+    @property
+    def id(self) -> str: ...  # noqa: D102
+
+    @property
+    def ws(self) -> str: ...  # noqa: D102
+
+    @property
+    def pid(self) -> int: ...  # noqa: D102
+
+    @property
+    def running(self) -> bool: ...  # noqa: D102
+
+
 class OrderFailed(ClusterError):
     """A node did not carry out an order in time; the message names both, and the reason."""
 
@@ -39,8 +55,8 @@ class OrderQueue:
         paused: whether the process is paused.
     """
 
-    process: NodeProcess
-    _send: Callable[[NodeProcess, Arguments], Awaitable[None]]
+    process: Node
+    _send: Callable[[Node, Arguments], Awaitable[None]]
     """Carries out an order that is a message; raises `ClusterError`."""
     paused: bool = False
     _working: bool = False
@@ -96,10 +112,10 @@ class OrderQueue:
 
     async def _carry_out(self, order: Arguments) -> None:
         if order is PAUSE:
-            self.process.pause()
+            cast("NodeProcess", self.process).pause()
             self.paused = True
         elif order is RESUME:
-            self.process.resume()
+            cast("NodeProcess", self.process).resume()
             self.paused = False
             self._queue.extendleft(reversed(self._held))
             self._held.clear()

@@ -6,9 +6,10 @@ import re
 import shlex
 import signal
 import sys
+import threading
 from collections import Counter
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from types import FrameType
 from typing import Final
@@ -78,6 +79,18 @@ def ending_at_once() -> Iterator[None]:
         yield
     finally:
         signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
+@contextmanager
+def on_interrupt(handle: Callable[[int], object]) -> Iterator[None]:
+    """Pass SIGINT and SIGTERM to `handle` during the block, unless they are ignored."""
+    is_main = threading.current_thread() is threading.main_thread()
+    with ExitStack() as stack:
+        for number in (signal.SIGINT, signal.SIGTERM):
+            if is_main and signal.getsignal(number) is not signal.SIG_IGN:
+                before = signal.signal(number, lambda received, _: handle(received))
+                stack.callback(signal.signal, number, before)
+        yield
 
 
 def _end(_signal: int, _frame: FrameType | None) -> None:

@@ -2,13 +2,15 @@
 
 Each node is started with `--chaos` and its own trace file. The nodes always exit with the run, even
 after a scenario error, Ctrl-C or SIGKILL of this process. Logs, traces and the history are kept if
-the run failed, or on request.
+the run failed, or on request. After Ctrl-C or SIGTERM, the result is the run so far.
 """
 
+import abc
 import shutil
+import signal
 import tempfile
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager
 from pathlib import Path
 from typing import Any, Final
 
@@ -17,10 +19,12 @@ import trio
 
 from chaos.errors import ScenarioError
 from chaos.history.result import Run, Verdict
+from chaos.processes.remote import LOOK_TIMEOUT_S, RemoteWorld
 from chaos.processes.world import TRACE_SUFFIX, ProcessWorld
+from chaos.runner.command import on_interrupt
 from chaos.runner.files import keep
 from chaos.runner.node_options import by_field
-from chaos.runner.scenario import Scenario, ScenarioStage, awaited, judged
+from chaos.runner.scenario import INTERRUPTED, Scenario, ScenarioStage, awaited, judged
 from chaos.simulated.watch import Stuck
 from chaos.simulated.world import checked_options, with_unit
 from cluster.config import Config
@@ -29,6 +33,8 @@ from cluster.launch import LaunchError, launch_cluster
 from cluster.parsing.option_table import Option, options_of
 from cluster.parsing.plugin_classes import plugin_of
 from cluster.plugins import StreamTransport
+
+type MakeWorld = Callable[[trio.Nursery], RemoteWorld]
 
 NODES_MAX: Final = 15
 HORIZON_S: Final = 3600.0
@@ -60,18 +66,8 @@ def run_processes(
         trace_dir: where to keep the traces, logs and history of a failed run; None discards them.
         trace: keep the files in `trace_dir` even if the run passed.
         horizon_s: the time limit of the run, in seconds.
-
-    Raises:
-        KeyboardInterrupt: the run was interrupted; all its processes have ended.
     """
-    stage = _ProcessStage(scenario, seed, nodes, options)
-    with _folder(trace_dir) as folder:
-        stage.play(folder, horizon_s)
-        run = stage.result()
-        if trace_dir is not None and (trace or stage.is_worth_keeping(run)):
-            run = keep(run, Path(trace_dir), stage.world)
-            shutil.copytree(folder, trace_dir, dirs_exist_ok=True)
-    return run
+    return _ProcessStage(scenario, seed, nodes, options).run(trace_dir, trace, horizon_s)
 
 
 def flags_of(options: Mapping[str, Any]) -> list[str]:
@@ -98,18 +94,39 @@ def _flag(option: Option, value: Any) -> list[str]:
     return [option.flag, value if isinstance(value, str) else with_unit(option, value)]
 
 
-class _ProcessStage(ScenarioStage):
-    world: ProcessWorld | None = None
+class RealStage(ScenarioStage, abc.ABC):
+    """One run on real nodes. Subclasses say where the nodes come from."""
+
+    world: RemoteWorld | None = None
     _counters: Mapping[str, float] = {}
 
-    def play(self, folder: Path, horizon_s: float) -> None:
+    def run(self, trace_dir: str | Path | None, trace: bool, horizon_s: float) -> Run:
+        """Run the scenario and keep its files; see `run_processes`."""
+        with _folder(trace_dir) as folder:
+            self._play_in(folder, horizon_s)
+            ended_s = self.world.ended_s if self.world else 0.0
+            run = self.as_run(ended_s, simulated=False, counters=dict(self._counters))
+            run = attrs.evolve(run, command=self._command(run.command))
+            if trace_dir is not None and (trace or self.is_worth_keeping(run)):
+                run = keep(run, Path(trace_dir), self.world)
+                shutil.copytree(folder, trace_dir, dirs_exist_ok=True)
+        return run
+
+    @abc.abstractmethod
+    def _command(self, simulated: str) -> str:
+        """Return the command that repeats the run, given that for the simulation."""
+
+    @abc.abstractmethod
+    def _nodes_for(self, folder: Path) -> AbstractAsyncContextManager[MakeWorld]:
+        """Provide the nodes during a block. Their files must be in `folder` after it."""
+
+    def _play_in(self, folder: Path, horizon_s: float) -> None:
         """Run the scenario, and record any error as its verdict."""
         try:
             if self._scenario.redis:
-                raise ConfigError("REDIS works only in the simulation: leave out --processes")  # noqa: TRY301
-            flags = flags_of(self._options)
+                raise ConfigError("REDIS works only in the simulation, not on real nodes")  # noqa: TRY301
             with awaited(self._scenario.path):
-                trio.run(self._run, flags, folder, horizon_s)
+                trio.run(self._run, folder, horizon_s)
         except ConfigError as error:
             self.fail(Verdict.USAGE, str(error))
         except LaunchError as error:
@@ -117,37 +134,28 @@ class _ProcessStage(ScenarioStage):
         except BaseException as error:  # noqa: BLE001 - see `judged`
             self.fail(*judged(error, self._scenario.path))
 
-    async def _run(self, flags: list[str], folder: Path, horizon_s: float) -> None:
-        if not 1 <= self._nodes <= NODES_MAX:
-            raise ScenarioError(f"a run on processes needs 1 to {NODES_MAX} nodes: {self._nodes}")
-        values = checked_options(self._nodes, by_field(self._options))
-        streams = plugin_of(StreamTransport, "--transport", values.get("transport"))
-        partitions = (
-            () if "--virtual-nodes" in flags else ("--virtual-nodes", str(VIRTUAL_NODES_DEFAULT))
-        )
-        options = ("--chaos", "--trace", f"{folder}/{{node}}{TRACE_SUFFIX}", *partitions, *flags)
+    async def _run(self, folder: Path, horizon_s: float) -> None:
         failure: BaseException | None = None
-        async with (
-            launch_cluster(self._nodes, options=options, log_dir=folder) as local,
-            trio.open_nursery() as nursery,
-        ):
-            self.world = world = ProcessWorld(self._seed, local, nursery, folder, streams)
-            world.has_disks = values.get("data_dir") is not None
-            world.may_evict = bool(values.get("memory_max_bytes"))
-            world.sync_interval_s = values.get("sync_interval_s", world.sync_interval_s)
-            try:
-                with trio.move_on_after(horizon_s) as scope:
-                    await self._play(world)
-                if scope.cancelled_caught:
-                    failure = Stuck(f"the run did not finish within {horizon_s:g} s")
-            except BaseException as error:  # noqa: BLE001 - raised below, without the nursery's group
-                failure = error
-            world.close()
-            nursery.cancel_scope.cancel("the run is over")
+        with _interruptible() as playing:
+            async with self._nodes_for(folder) as make_world, trio.open_nursery() as nursery:
+                self.world = world = make_world(nursery)
+                try:
+                    with trio.move_on_after(horizon_s) as scope, playing:
+                        await self._play(world)
+                    if scope.cancelled_caught:
+                        failure = Stuck(f"the run did not finish within {horizon_s:g} s")
+                    if playing.cancelled_caught:
+                        self.fail(Verdict.INTERRUPTED, INTERRUPTED)
+                        with trio.move_on_after(LOOK_TIMEOUT_S):
+                            await world.count_hits(*world.up())
+                except BaseException as error:  # noqa: BLE001 - raised below, without the nursery's group
+                    failure = error
+                world.close()
+                nursery.cancel_scope.cancel("the run is over")
         if failure is not None:
             raise failure
 
-    async def _play(self, world: ProcessWorld) -> None:
+    async def _play(self, world: RemoteWorld) -> None:
         await world.all_reached()
         try:
             await self._played(world)
@@ -155,7 +163,7 @@ class _ProcessStage(ScenarioStage):
             world.check_all()
         self._counters = await world.counters()
 
-    async def _played(self, world: ProcessWorld) -> None:
+    async def _played(self, world: RemoteWorld) -> None:
         """Run the scenario, then take a final sample to catch crashes in its last second."""
         try:
             await self._scenario.play(world)
@@ -166,11 +174,48 @@ class _ProcessStage(ScenarioStage):
         await world.count_hits(*world.up())
         await world.take_samples()
 
-    def result(self) -> Run:
-        """Return the run with its verdict and recorded data."""
-        ended_s = self.world.ended_s if self.world else 0.0
-        run = self.as_run(ended_s, simulated=False, counters=dict(self._counters))
-        return attrs.evolve(run, command=f"{run.command} --processes")
+
+class _ProcessStage(RealStage):
+    def _command(self, simulated: str) -> str:
+        return f"{simulated} --processes"
+
+    @asynccontextmanager
+    async def _nodes_for(self, folder: Path) -> AsyncIterator[MakeWorld]:
+        flags = flags_of(self._options)
+        if not 1 <= self._nodes <= NODES_MAX:
+            raise ScenarioError(f"a run on processes needs 1 to {NODES_MAX} nodes: {self._nodes}")
+        values = checked_options(self._nodes, by_field(self._options))
+        streams = plugin_of(StreamTransport, "--transport", values.get("transport"))
+        partitions = (
+            () if "--virtual-nodes" in flags else ("--virtual-nodes", str(VIRTUAL_NODES_DEFAULT))
+        )
+        options = ("--chaos", "--trace", f"{folder}/{{node}}{TRACE_SUFFIX}", *partitions, *flags)
+
+        def make_world(nursery: trio.Nursery) -> ProcessWorld:
+            world = ProcessWorld(self._seed, local, nursery, folder, streams)
+            world.has_disks = values.get("data_dir") is not None
+            world.may_evict = bool(values.get("memory_max_bytes"))
+            world.sync_interval_s = values.get("sync_interval_s", world.sync_interval_s)
+            return world
+
+        async with launch_cluster(self._nodes, options=options, log_dir=folder) as local:
+            yield make_world
+
+
+@contextmanager
+def _interruptible() -> Iterator[trio.CancelScope]:
+    """Yield a scope that Ctrl-C and SIGTERM cancel. A second Ctrl-C also aborts the cleanup."""
+    scope, token = trio.CancelScope(), trio.lowlevel.current_trio_token()
+    received: set[int] = set()
+
+    def handle(number: int) -> None:
+        if number == signal.SIGINT and number in received:
+            raise KeyboardInterrupt
+        received.add(number)
+        token.run_sync_soon(scope.cancel)
+
+    with on_interrupt(handle):
+        yield scope
 
 
 @contextmanager

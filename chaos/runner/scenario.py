@@ -63,6 +63,7 @@ NOT_TRIO: Final = re.compile("no running event loop|no current event loop|unreco
 REDIS_CLIENT: Final = re.compile(r"-packages.(redis|valkey)\W")
 """Matches the files of clients whose plain methods return coroutines."""
 ORIGIN_DEPTH: Final = 4
+INTERRUPTED: Final = "the scenario did not run to its end"
 TRANSPORT_IGNORED: Final = "the simulation ignores the option transport; use --processes to test it"
 
 Play = Callable[[World], Awaitable[object]]
@@ -165,6 +166,7 @@ def run_simulated(
     horizon_s: float = HORIZON_S,
     tracks_origins: bool = True,
     on_error: Callable[[BaseException], object] | None = None,
+    interruptible: bool = False,
 ) -> Run:
     """Run a scenario in virtual time. The same arguments always produce the same run.
 
@@ -181,12 +183,19 @@ def run_simulated(
         tracks_origins: find the line of a missing `await`, which costs 3 %; see `awaited`.
         on_error: receives the exception that ended the run, if any. That of a signal handler, such
             as a test timeout, says nothing about the scenario, and is raised instead.
+        interruptible: after `KeyboardInterrupt`, return the run so far instead of raising.
     """
     stage = _SimulatedStage(
         scenario, seed, nodes, options, buggify_sites, keep_frames=flows, keep_records=trace
     )
-    with postponed_signals():
-        error = stage.play(horizon_s, keep_log=trace_dir is not None, tracks_origins=tracks_origins)
+    error, keep_log = None, trace_dir is not None
+    try:
+        with postponed_signals():
+            error = stage.play(horizon_s, keep_log=keep_log, tracks_origins=tracks_origins)
+    except KeyboardInterrupt:
+        if not interruptible:
+            raise
+        stage.fail(Verdict.INTERRUPTED, INTERRUPTED)
     if error is not None and on_error is not None:
         on_error(error)
     run = stage.result()
@@ -282,7 +291,8 @@ class ScenarioStage:
     def is_worth_keeping(self, run: Run) -> bool:
         """Whether the run failed. A usage error counts only if the nodes had started."""
         begun = self.world is not None
-        return begun if run.verdict is Verdict.USAGE else run.verdict is not Verdict.HELD
+        has_failed = run.verdict not in (Verdict.HELD, Verdict.INTERRUPTED)
+        return begun if run.verdict is Verdict.USAGE else has_failed
 
     def as_run(self, ended_s: float, **more: Any) -> Run:
         """Build the `Run` from the verdict and, if the nodes started, the world's recorded data."""
@@ -464,7 +474,9 @@ class _SimulatedStage(ScenarioStage):
         world = self.world
         run = self.as_run(world.now_s() if world else 0.0, simulated=True)
         if cluster is not None and world is not None:
-            flows = flows_of(cluster.frames, run.violations, world.history, world.sessions)
+            flows = flows_of(
+                cluster.frames, run.violations, world.history, world.sessions, run.own_calls
+            )
             digest = _digest(cluster, world)
             return attrs.evolve(run, flows=flows, counters=counters_of(cluster), digest=digest)
         if not self._bootstrap_failures:

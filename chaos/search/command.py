@@ -12,11 +12,11 @@ import random
 import sys
 import tempfile
 from collections.abc import Callable
-from contextlib import closing, redirect_stderr, redirect_stdout
+from contextlib import closing, nullcontext, redirect_stderr, redirect_stdout
 from functools import cache, partial
 from io import StringIO
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NoReturn
 
 import attrs
 from loguru import logger
@@ -28,6 +28,7 @@ from chaos.runner.command import (
     SEED_DEFAULT,
     bad_paths,
     ending_at_once,
+    on_interrupt,
     rejected_if_untested,
     show,
 )
@@ -44,9 +45,13 @@ from chaos.search.trials import (
     play_systematically,
     play_trial,
 )
+from cluster.cli.secret_arguments import hide_argument
+from cluster.cli.shell import ClientOptions, client_options
 from cluster.cli.terminal.quoting import harmless
+from cluster.parsing.option_table import add_options, options_of
 from cluster.unix import IS_UNIX
 
+TARGET_FIELDS: Final = ("targets", "url", "token", "tls_ca", "tls_cert", "tls_key", "transport")
 INTERFERED: Final = (
     "seed {} failed in parallel with others, but passes alone. If runs share a file or a database, "
     "pass --jobs 1. Otherwise, something outside the simulation decides the result"
@@ -85,6 +90,11 @@ def add_run_parser(commands: "argparse._SubParsersAction[argparse.ArgumentParser
         help="save full traces, the log and the history in this directory",
     )  # fmt: skip
     parser.add_argument("--report", type=Path, metavar="FILE.html", help="write a report")
+    add_options(
+        parser.add_argument_group("run against existing nodes that were started with --chaos"),
+        [attrs.evolve(each, default=None, unset="none") if each.field == "targets" else each
+         for each in options_of(ClientOptions) if each.field in TARGET_FIELDS],
+    )  # fmt: skip
     parser.add_argument("--json", action="store_true", help="print the result as JSON")
 
 
@@ -134,7 +144,7 @@ def _run(arguments: argparse.Namespace) -> int:
     if arguments.report is not None:
         from chaos.report.page import write  # noqa: PLC0415 - only where there is a report to write
 
-        write(run, arguments.report)
+        write(run, arguments.report, [*finding.lines()])
     return run.verdict.exit_code
 
 
@@ -145,19 +155,23 @@ def _find(arguments: argparse.Namespace) -> SearchFinding:
     for flag, number in (("--seeds", arguments.seeds), ("--jobs", arguments.jobs)):
         if number is not None and number < 1:
             raise ScenarioError(f"{flag}: must be at least 1, not {number}")
-    if arguments.processes and arguments.faults:
-        raise ScenarioError("--faults works only in the simulation: leave out --processes")
+    arguments.target = _target(arguments)
+    arguments.is_real = arguments.processes or arguments.target is not None
+    if arguments.is_real and arguments.faults:
+        raise ScenarioError("--faults works only in the simulation, not on real nodes")
     if arguments.seeds is None:
         first = _checked(
             _play(arguments, SeedTrial(arguments.seed, arguments.faults, is_final=True))
         )
     elif arguments.faults is None:
-        first = _search(arguments)
+        with on_interrupt(_interrupt_children) if arguments.is_real else nullcontext():
+            first = _search(arguments)
     else:
         raise ScenarioError("--faults belongs to one seed: leave out --seeds")
     if first.has_held:
         return SearchFinding(first, 0)
-    if arguments.processes or arguments.faults is not None or not is_repeatable(first):
+    is_final = arguments.is_real or first.run.verdict is Verdict.INTERRUPTED
+    if is_final or arguments.faults is not None or not is_repeatable(first):
         return SearchFinding(first, len(first.faults))
     arguments.folder = first.run.trace_dir
     play, again = cache(partial(_play_alone, arguments)), SeedTrial(first.run.seed, first.chosen)
@@ -167,6 +181,33 @@ def _find(arguments: argparse.Namespace) -> SearchFinding:
     if finding.result is first and first.run.trace_dir:  # its traces must not be overwritten
         return attrs.evolve(finding.confirmed_by(play(again)), result=first)
     return finding.confirmed_by(play(finding.trial))
+
+
+def _target(arguments: argparse.Namespace) -> ClientOptions | None:
+    """Return how to reach existing nodes. Only a flag selects them, never a variable alone."""
+    flags = {name: each for name, each in vars(arguments).items() if name in TARGET_FIELDS}
+    if not flags:
+        return None
+    if not flags.keys() & {"targets", "url"}:
+        raise ScenarioError("--token, --transport and the TLS options need --target or --url")
+    if arguments.processes or arguments.nodes or arguments.option or arguments.replication_factor:
+        raise ScenarioError(
+            "--target uses the nodes as they are: leave out --processes, --nodes, --option and "
+            "--replication-factor"
+        )
+    for secret in (*flags.get("url", ()), *flags.get("token", ())):
+        hide_argument(secret)
+    return client_options(flags, os.environ)
+
+
+def _interrupt_children(_: int) -> None:
+    """Let the current run clean up, and report what it has seen."""
+    for child in multiprocessing.active_children():
+        child.terminate()
+
+
+def _raise_interrupt(_: int) -> NoReturn:
+    raise KeyboardInterrupt
 
 
 def _play_alone(arguments: argparse.Namespace, trial: SeedTrial) -> TrialResult:
@@ -179,12 +220,12 @@ def _play_alone(arguments: argparse.Namespace, trial: SeedTrial) -> TrialResult:
 def _search(arguments: argparse.Namespace) -> TrialResult:
     """Return the lowest seed that fails, or else the last one with the tally of all."""
     seeds = range(arguments.seed, arguments.seed + arguments.seeds)
-    runs_max = 0 if arguments.processes or len(seeds) == 1 else RUNS_PER_SEED * len(seeds)
+    runs_max = 0 if arguments.is_real or len(seeds) == 1 else RUNS_PER_SEED * len(seeds)
     failure, tally = play_systematically(seeds[0], runs_max, partial(_play_alone, arguments))
     if failure is not None:
         return failure
     seeds, held = seeds[tally.seeds :], tally.seeds
-    trials = (SeedTrial(seed, is_final=seed == seeds[-1] or arguments.processes) for seed in seeds)
+    trials = (SeedTrial(seed, is_final=seed == seeds[-1] or arguments.is_real) for seed in seeds)
     results = _pool(_play, arguments, _jobs(arguments)).run(partial(next, trials, None))
     early: dict[int, TrialResult | str | Lost] = {}
     with closing(results):
@@ -204,7 +245,7 @@ def _search(arguments: argparse.Namespace) -> TrialResult:
 
 def _jobs(arguments: argparse.Namespace) -> int:
     """Return how many seeds run at the same time."""
-    wanted = 1 if arguments.processes else arguments.jobs or os.cpu_count() or 1
+    wanted = 1 if arguments.is_real else arguments.jobs or os.cpu_count() or 1
     return min(wanted, arguments.seeds or 1)
 
 
@@ -241,15 +282,21 @@ def _play(arguments: argparse.Namespace, trial: SeedTrial) -> TrialResult | str:
     options = dict(arguments.option)
     if arguments.replication_factor is not None:
         options["replication_factor"] = arguments.replication_factor
-    how = {"nodes": arguments.nodes, "options": options}
+    how: dict[str, Any] = {} if arguments.target else {"nodes": arguments.nodes, "options": options}
     if trial.is_final:
         how["trace"] = bool(arguments.trace or arguments.report)
         how["trace_dir"] = arguments.trace or arguments.folder or _folder(scenario, trial.seed)
+    if arguments.target:
+        from chaos.runner.on_target import run_on_target  # noqa: PLC0415 - slow to import
+
+        run = run_on_target(scenario, arguments.target, seed=trial.seed, **how)
+        return TrialResult(rejected_if_untested(run))
     if arguments.processes:
         from chaos.runner.on_processes import run_processes  # noqa: PLC0415 - slow to import
 
         return TrialResult(rejected_if_untested(run_processes(scenario, seed=trial.seed, **how)))
-    with ending_at_once():
+    how["interruptible"] = bool(how.get("trace")) and multiprocessing.parent_process() is None
+    with on_interrupt(_raise_interrupt) if how["interruptible"] else ending_at_once():
         return play_trial(scenario, trial, **how)[0].judged(intended)
 
 

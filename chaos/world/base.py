@@ -33,6 +33,7 @@ from cluster.client.methods.arguments import TIMEOUT_S_DEFAULT
 from cluster.core.values import Consistency
 from cluster.errors import ClusterError, Unavailable
 from cluster.net.simulation.fault_rules import FaultRule
+from cluster.services.replicator.memory_manager import PAGE_MAX
 
 Stop = Callable[[], None]
 """An idempotent function that ends a fault."""
@@ -109,6 +110,8 @@ class WorldBase(abc.ABC):
     simulated: ClassVar[bool]
     slowness: ClassVar[float] = 1.0
     """Multiplier for timeouts, since real processes may have to wait for a CPU."""
+    key_prefix = ""
+    """What clients prepend to the scenario's keys, on nodes that also hold other keys."""
 
     def __init__(self, seed: int, nodes: tuple[str, ...], nursery: trio.Nursery) -> None:
         """Create a world from nodes that are already running and connected to each other.
@@ -475,7 +478,8 @@ class WorldBase(abc.ABC):
                 has_more = True
                 while has_more:
                     page = await self.ask(node, "evictions", after=self.evictions.after(node))
-                    has_more = self.evictions.take(node, page, self.now_s())
+                    has_more = self.evictions.take(node, page, self.now_s(), self.key_prefix)
+                    has_more |= len(page["evictions"]) == PAGE_MAX  # all may be of other keys
             except ClusterError:
                 continue  # the node keeps its evictions, so the next call fetches them
 

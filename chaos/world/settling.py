@@ -56,6 +56,8 @@ from chaos.world.gauges import COMPARING, FRAMES, PROMISES_CLEARED, PURGED, fram
 from chaos.world.ordered import Transacting
 from cluster.core.replicator.upkeep import abandoned_promises
 from cluster.core.ring.ring_spec import FIRST_EPOCH
+from cluster.core.storage.record import version
+from cluster.core.types import partition_of, partition_shift
 from cluster.errors import ClusterError
 from cluster.redis.core.ordered.replicating.follower import HEARTBEAT_S
 
@@ -64,6 +66,8 @@ IDLE_S_DEFAULT: Final = 30.0
 HINTS_S_DEFAULT: Final = 20.0
 HINTS_POLL_S: Final = 0.1
 POLL_S: Final = 0.5
+POLL_SHARE: Final = 0.05
+"""`converged` polls less often as time passes, and is late by up to this share of its result."""
 OPERATION_S: Final = 5.0
 """Seconds that an operation may take in a healthy cluster."""
 CALM_S: Final = 2.0
@@ -95,7 +99,7 @@ Replicas = dict[str, dict[str, str | None]]
 
 
 class Settling(Transacting):
-    """Provides `settle` and `hints_drained`."""
+    """Provides `settle`, `hints_drained` and `converged`."""
 
     async def settle(
         self,
@@ -294,6 +298,60 @@ class Settling(Transacting):
         ]
 
     # ------------------------------------------------------------------ convergence
+
+    async def converged(
+        self,
+        timeout: float = SETTLE_S_DEFAULT,  # noqa: ASYNC109 - public argument; never raises
+    ) -> float:
+        """Wait until the running owners agree on every key, and return the seconds waited.
+
+        It looks at each node's own records, so unlike a read it triggers no repair. Ordered
+        databases are not compared. Report a violation after `timeout` seconds.
+        """
+        if not timeout > 0:
+            raise ScenarioError(
+                f"converged: the timeout must be above 0 seconds, not {timeout!r:.80}"
+            )
+        await self.confirmed()
+        began_s = self.now_s()
+        why = await self._why_apart()
+        while why and self.now_s() < began_s + timeout:
+            await trio.sleep(max(HINTS_POLL_S, POLL_SHARE * (self.now_s() - began_s)))
+            why = await self._why_apart()
+        if why:
+            text = f"the replicas do not agree after {timeout:g} s: {why}"
+            self.found([self._with_lasting_faults(Violation(CONVERGENCE, text, at_s=self.now_s()))])
+        return self.now_s() - began_s
+
+    async def _why_apart(self) -> str:
+        """Return why the replicas are not known to agree, or "" if they do."""
+        if absent := [node for node in self.living() if node not in self.up()]:
+            return f"{absent[0]} is {self.states[absent[0]]}"
+        try:
+            ring = await self.ask(self.someone(), "partitions")
+            if ring["change"] or not ring["owners"]:
+                return "the ring is not stable"
+            members = [each["id"] for each in ring["members"]]
+            held = {node: await self._versions_at(node) for node in self.up() if node in members}
+        except ClusterError as error:
+            return f"they cannot be compared: {error}"
+        shift = partition_shift(len(ring["owners"]))
+        for key in sorted({key for versions in held.values() for key in versions}):
+            owners = [members[at] for at in ring["owners"][partition_of(key, shift)]]
+            if len({held[node].get(key) for node in owners if node in held}) > 1:
+                name = key.decode(errors="backslashreplace").removeprefix(self.key_prefix)
+                return f"{', '.join(owners)} differ in {name!r:.80}"
+        return ""
+
+    async def _versions_at(self, node: str) -> dict[bytes, bytes]:
+        """Return the versions of the values that a node holds, by their full keys."""
+        versions: dict[bytes, bytes] = {}
+        cursor = ""
+        while True:
+            page = await self.ask(node, "keys", rescue=True, prefix=self.key_prefix, cursor=cursor)
+            versions.update(zip(page["keys"], map(version, page["records"]), strict=True))
+            if not (cursor := page["cursor"]):
+                return versions
 
     async def _check_agreement(self, own_keys: list[str], timeout_s: float) -> None:
         """Check that replicas converge, that keys are readable, and that replicas then still agree.

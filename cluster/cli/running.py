@@ -38,7 +38,7 @@ def run(
     if arguments.run is None:
         module = importlib.import_module(f"cluster.cli.commands.{arguments.command}")
         return _run_in_trio(module.run, arguments)
-    context = _tls_context(options)
+    context = tls_context(options)
     trust = None if context is None else ClientTrust(context)
     streams = plugin_of(StreamTransport, "--transport", options.transport)
     shell = Shell(
@@ -58,7 +58,7 @@ def run(
     return _run_in_trio(command, shell, arguments)
 
 
-def _tls_context(options: ClientOptions) -> ssl.SSLContext | None:
+def tls_context(options: ClientOptions) -> ssl.SSLContext | None:
     """Return the TLS settings for connections; None: they are plain."""
     if options.tls_ca is None:
         if options.tls_cert or options.tls_key:

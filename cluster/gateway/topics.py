@@ -138,7 +138,8 @@ ARGUMENTS: Final[Mapping[str, tuple[Parameter, ...]]] = {
     "drain": (_FORCE,),
     "hints_drained": (Parameter("node", "wait only for the hints for this peer"),),
     "trace": (
-        Parameter("chain", "the trace id of the request, in hexadecimal", required=True),
+        Parameter("chain", "the trace id of the request, in hexadecimal"),
+        _whole("from_seq", "without `chain`: a page of all records from this one", 0, NUMBER_MAX),
         _whole(
             "since_ms", "include the node's own delays from this wall-clock time", 0, NUMBER_MAX
         ),

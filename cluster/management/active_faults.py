@@ -11,6 +11,8 @@ from typing import Any, Final
 
 import attrs
 
+PART: Final = "#"
+"""The ids `a` and `a#2` name parts of the fault `a`, which is reported once and ends as a whole."""
 NOT_RESTARTED: Final = ("replicator", "failure_detector")
 """The actors whose crash ends the node's process."""
 
@@ -55,7 +57,8 @@ class ActiveFaults:
 
     def stop(self, fault_ids: Iterable[str]) -> int:
         """End those of these faults that are active, and return their number."""
-        ended = [each for each in fault_ids if each in self.by_id]
+        named = set(fault_ids)
+        ended = [each for each in self.by_id if named & {each, each.partition(PART)[0]}]
         for fault in map(self.by_id.pop, ended):
             if others := self.of(fault.kind, fault.subject):
                 self.by_id[others[-1]].apply()
@@ -80,7 +83,7 @@ class ActiveFaults:
         """Return the field `faults` of `status`. `left_s` is None for a fault without an end."""
         return [
             {
-                "id": fault_id,
+                "id": fault_id.partition(PART)[0],
                 "text": each.text,
                 "kind": each.kind,
                 "nodes": list(each.nodes),
@@ -88,6 +91,7 @@ class ActiveFaults:
                 "left_s": None if each.until == math.inf else round(max(0, each.until - now), 1),
             }
             for fault_id, each in self.by_id.items()
+            if PART not in fault_id or fault_id.partition(PART)[0] not in self.by_id
         ]
 
 

@@ -210,10 +210,10 @@ class FaultsTopic:
         needed = ("id", "kind", "sources", "targets", *fields)
         given.allow("action", *needed, "both", "text", "for_s")
         given.need(*(each for each in needed if each not in OPTIONAL))
-        self._check_new_id(given)
+        self._check_new_id(given, given.text("id"))
         sources = await self._hosts(given, "sources", timeout_s)
         rule = self._rule(given, sources, await self._hosts(given, "targets", timeout_s))
-        fault_id = self._check_new_id(given)  # another request may have taken it meanwhile
+        fault_id = self._check_new_id(given, given.text("id"))  # it may have been taken meanwhile
         rule.tally.text = text = _text(given, f"{kind} ({fault_id})")
         rules = [rule]
         if given.flag("both"):
@@ -259,8 +259,7 @@ class FaultsTopic:
         except ValueError as error:
             raise InvalidValue(f"{given.topic}: {error}") from None
 
-    def _check_new_id(self, given: Arguments) -> str:
-        fault_id = given.text("id")
+    def _check_new_id(self, given: Arguments, fault_id: str) -> str:
         if not 1 <= len(fault_id) <= ID_CHARS_MAX:
             raise InvalidValue(f"{given.topic}: id must be a string of 1 to {ID_CHARS_MAX} chars")
         if fault_id in self._active.by_id:
@@ -314,12 +313,14 @@ class FaultsTopic:
         self, given: Arguments, subject: str, text: str, apply: Callable[[], object],
         undo: Callable[[], object], setting: int | None = None,
     ) -> None:  # fmt: skip
-        """Begin a fault of this node alone. One without an id replaces the last such fault."""
+        """Begin a fault of this node alone. It replaces one with the same id, kind and subject."""
         kind = given.text("action")
+        fault_id = given.text("id") or f"{kind}{subject}"[-ID_CHARS_MAX:]
+        if fault_id not in self._active.of(kind, subject):
+            self._check_new_id(given, fault_id)
         self._begin(
-            given, self._check_new_id(given) if given.has("id") else f"{kind}{subject}", kind=kind,
-            subject=subject, setting=setting, text=_text(given, text), nodes=(self._me,),
-            apply=apply, undo=undo,
+            given, fault_id, kind=kind, subject=subject, setting=setting, text=_text(given, text),
+            nodes=(self._me,), apply=apply, undo=undo,
         )  # fmt: skip
 
     async def _crash(self, given: Arguments, _: float) -> Any:

@@ -7,7 +7,9 @@ this node makes for the purpose.
 """
 
 import heapq
+from bisect import bisect_left
 from collections.abc import Mapping, Sequence
+from operator import itemgetter
 from typing import Any, Final, TypeAlias
 
 import trio
@@ -47,6 +49,7 @@ HOLDS_MAX: Final = 200
 """The longest holds by which a call is explained. The work for that grows with their square."""
 TRACE_RECORDS_MAX: Final = 2000
 """Most records of a trace in one answer; the newest are kept."""
+PAGE_RECORDS_MAX: Final = 10_000
 
 
 def trace_body(trace: TraceLog, given: Arguments) -> dict[str, Any]:
@@ -55,6 +58,8 @@ def trace_body(trace: TraceLog, given: Arguments) -> dict[str, Any]:
     `holds` are the times in which this node did no work. `answers` are the arrivals of the answers
     to its rounds, which belong to no chain.
     """
+    if given.has("from_seq"):
+        return _page_of(trace, given.whole("from_seq", default=0, low=0, high=NUMBER_MAX))
     ids = given.ids("chain")
     source = memory_as_source(trace, ids)
     calls = records_of(source, ids)
@@ -84,6 +89,21 @@ def trace_body(trace: TraceLog, given: Arguments) -> dict[str, Any]:
             name: [*map(trace_row, records[-TRACE_RECORDS_MAX:])] for name, records in parts.items()
         },
         "left_off": max(0, len(parts["records"]) - TRACE_RECORDS_MAX),
+    }
+
+
+def _page_of(trace: TraceLog, from_seq: int) -> dict[str, Any]:
+    """Return the oldest records from this number, as lists of their fields and without keys."""
+    records = trace.raw()
+    start = bisect_left(records, from_seq, key=itemgetter(FIELDS.index("seq")))
+    page, type_at = records[start : start + PAGE_RECORDS_MAX], FIELDS.index("type")
+    return {
+        "boot": trace.boot_id,
+        "anchor_s": trace.anchor_s,
+        "clock": list(trace.clock_check),
+        "records": [list(each) for each in page if each[type_at] != "Key"],
+        "next_seq": TraceRecord(*(page or records)[-1]).seq + 1,
+        "has_more": start + len(page) < len(records),
     }
 
 

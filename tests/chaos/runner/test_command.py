@@ -314,6 +314,45 @@ def test_an_interrupt_ends_a_run_at_once(written, step, delay_s):
     assert process.returncode == EXIT_INTERRUPTED
 
 
+@pytest.mark.process
+@pytest.mark.parametrize(
+    ("flags", "number"),
+    [
+        ((), signal.SIGINT),
+        pytest.param((), signal.SIGTERM, marks=pytest.mark.nightly),
+        pytest.param(("--processes",), signal.SIGINT, marks=pytest.mark.nightly),
+        pytest.param(("--processes", "--seeds", "2"), signal.SIGTERM, marks=pytest.mark.nightly),
+    ],
+)
+def test_an_interrupted_run_keeps_the_files_that_were_asked_for(written, tmp_path, flags, number):
+    scenario, kept = written(ENDLESS.format(step="await world.sleep(1)")), tmp_path / "kept"
+    line = [sys.executable, "-m", "chaos", "run", scenario, "--nodes", "1", *flags]
+    line += ["--trace", kept, "--report", tmp_path / "report.html"]
+    with subprocess.Popen(line, stdout=subprocess.PIPE, text=True) as process:
+        assert process.stdout.readline() == "begun\n"
+        process.send_signal(number)
+        process.communicate(timeout=60)
+    assert process.returncode == EXIT_INTERRUPTED
+    assert json.loads((kept / "run.json").read_text())["verdict"] == "interrupted"
+    assert any(kept.glob("n1*.trace"))
+    assert (tmp_path / "report.html").exists()
+    assert not any(tmp_path.glob("hypercache-chaos-*"))
+
+
+@pytest.mark.parametrize(
+    "flags",
+    [
+        ("--token", "secret"),
+        ("--target", "127.0.0.1:1", "--processes"),
+        ("--target", "127.0.0.1:1", "--nodes", "3"),
+        ("--target", "127.0.0.1:1", "--faults", "outlast:c1:21ff2d40"),
+    ],
+)
+def test_options_that_do_not_fit_existing_nodes_are_refused_first(written, flags):
+    with patch.object(command, "load", side_effect=AssertionError("the run has begun")):
+        assert main(["run", written(HOLDS), *flags]) == 2
+
+
 @pytest.mark.parametrize(
     "error", [KeyboardInterrupt(), BaseExceptionGroup("", [ValueError(), KeyboardInterrupt()])]
 )

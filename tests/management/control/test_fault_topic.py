@@ -419,3 +419,12 @@ async def test_a_refused_duration_or_actor_changes_nothing(world):
     with pytest.raises(InvalidValue, match="stutter must keep running"):
         await world.do("freeze", actor=LAG_INJECTOR)
     assert (world.faults.table.rules(), await reported(world)) == ([], [])
+
+
+@broken
+async def test_the_parts_of_a_fault_are_reported_once_and_end_together(world):
+    await world.add(id="a")
+    await world.add(id="a#2", sources="n2", targets="n1")
+    assert [each["id"] for each in await reported(world)] == ["a"]
+    assert await world.do("stop", id="a") == {"ended": 2}
+    assert world.faults.table.rules() == []

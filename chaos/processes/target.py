@@ -1,0 +1,260 @@
+"""The world of existing nodes, which the run neither starts nor stops, and may share with others.
+
+The run leaves the cluster as it found it. Its keys and the ids of its faults begin with a random
+prefix, by which `clean_up` removes them. Its faults are leases that it renews, so they also end if
+this process is killed. Traces are copied from the nodes' memory.
+"""
+
+import re
+import time
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final, NoReturn
+
+import attrs
+import trio
+
+from actors.calls import ClockCheck
+from actors.tracing import TraceLog, write_ring
+from chaos.errors import NotPossible
+from chaos.processes import watch
+from chaos.processes.orders import Arguments, Node
+from chaos.processes.remote import ANSWER_TIMEOUT_S, PERIOD_S, Access, RemoteWorld
+from chaos.world.names import Names, Selection, select
+from cluster.client import connect
+from cluster.environment import RealEnvironment
+from cluster.errors import ClusterError
+from cluster.gateway.topics import NUMBER_MAX
+from cluster.management.active_faults import NOT_RESTARTED
+from cluster.net.websocket.transport import WebSocketTransport
+from cluster.services.vocabulary import VOCABULARY
+
+LEASE_S: Final = 30.0
+RENEW_S: Final = 5.0
+COPY_TRACE_S: Final = 2.0
+TRACE_RECORDS_MAX: Final = 500_000
+"""The newest records of each node that are kept."""
+CLEAN_UP_S: Final = 30.0
+LASTING: Final = ("add", "lag", "skew", "freeze", "squeeze")
+"""The actions of the topic `faults` that begin a lasting fault."""
+CLIENT_NAMES: Final = "c[0-9]*"
+
+_PROCESS: Final = "it needs the node's process; use --processes"
+_SIMULATION: Final = "it needs a simulated disk or machine; leave out --target"
+_RING: Final = "it would change the members of the cluster for good; use --processes"
+
+
+@attrs.frozen
+class ExistingNode:
+    """A member as it was when the run began. `pid` is the id of its boot."""
+
+    id: str
+    ws: str
+    pid: int
+    may_evict: bool
+    clock_offset_ms: int
+    """How far its wall clock is ahead of this machine's."""
+    crashes: Mapping[str, tuple[int, str]]
+    running: bool = True
+
+
+async def find_nodes(targets: Sequence[str], access: Access) -> list[ExistingNode]:
+    """Return the owners and the running other members, as the first target that answers knows them.
+
+    Raises:
+        NotPossible: one of them does not answer, or does not accept faults from this caller.
+    """
+    errors = []
+    for target in targets:
+        try:
+            rows = (await access.ask(target, "members", {}, ANSWER_TIMEOUT_S))["members"]
+        except ClusterError as error:
+            errors.append(str(error))
+        else:
+            needed = [x for x in rows if x["role"] == "owner" or x["state"] == "alive"]
+            return [await _examined(x["id"], x["address"], access) for x in needed]
+    raise NotPossible(f"--target: {'; '.join(errors)}")
+
+
+async def _examined(name: str, address: str, access: Access) -> ExistingNode:
+    async def ask(topic: str, **arguments: str) -> Any:
+        try:
+            return await access.ask(address, topic, arguments, ANSWER_TIMEOUT_S, name)
+        except ClusterError as error:
+            raise NotPossible(f"--target: {name} at {address}: {error}") from None
+
+    if re.fullmatch(r"c\d.*", name):
+        raise NotPossible(f"--target: the node id {name} is the name of a scenario's client")
+    if "active" not in await ask("faults", action="list"):
+        raise NotPossible(f"--target: {name} runs release 0.10.0, whose faults do not end")
+    crashes, status = watch.crashes(await ask("actors")), await ask("status")
+    offset_ms = status["wall_ms"] - round(time.time() * 1000)  # noqa: TID251 - this world is real
+    return ExistingNode(name, address, status["boot"], status["memory_max"] > 0, offset_ms, crashes)
+
+
+def _refused(name: str, why: str) -> Callable[..., NoReturn]:
+    def refuse(*_: object, **__: object) -> NoReturn:
+        raise NotPossible(f"{name} is not possible with --target: {why}")
+
+    return refuse
+
+
+class TargetWorld(RemoteWorld):
+    """A cluster that was running before the run, with the run's clients in this process."""
+
+    crash = _crash = _refused("crash", _PROCESS)
+    stop_node = _stop_node = _refused("stop_node", _PROCESS)
+    restart = _restart = _refused("restart", _PROCESS)
+    power_cut = _refused("power_cut", _PROCESS)
+    pause = _pause = _refused("pause", _PROCESS)
+    resume = _resume = _refused("resume", _PROCESS)
+    boot_with_wrong_clock = _refused("boot_with_wrong_clock", _PROCESS)
+    outage = _refused("outage", _SIMULATION)
+    slow_disk = _refused("slow_disk", _SIMULATION)
+    hang_disk = _refused("hang_disk", _SIMULATION)
+    full_disk = _refused("full_disk", _SIMULATION)
+    lose_disk = _refused("lose_disk", _SIMULATION)
+    replace_disk = _refused("replace_disk", _SIMULATION)
+    copy_disk = _refused("copy_disk", _SIMULATION)
+    restore_disk = _refused("restore_disk", _SIMULATION)
+    clone = _refused("clone", _SIMULATION)
+    limit_cpu = _refused("limit_cpu", _SIMULATION)
+    busy_nodes = _refused("busy_nodes", _SIMULATION)
+    add_node = _add_node = _refused("add_node", _RING)
+    change = _refused("change", _RING)
+    cancel_change = _refused("cancel_change", _RING)
+
+    def __init__(
+        self, seed: int, nodes: Sequence[ExistingNode], access: Access, key_prefix: str,
+        nursery: trio.Nursery,
+    ) -> None:  # fmt: skip
+        """Take over nodes that `find_nodes` has returned."""
+        self._existing: Final = {each.id: each for each in nodes}
+        self._copies: Final[dict[str, TraceLog]] = {}
+        self._next_seq: Final[dict[str, int]] = {}
+        super().__init__(seed, nodes, nursery, access)
+        self.key_prefix = key_prefix
+        self.may_evict = any(each.may_evict for each in nodes)
+        for node in nodes:
+            self._all_skews.add(node.clock_offset_ms)
+            self._crashes.update({(node.pid, at): n for at, (n, _) in node.crashes.items()})
+            self.spawn(self._keep_renewing, node.id)
+            self.spawn(self._keep_copying, node.id)
+
+    def _processes(self) -> Sequence[Node]:
+        return [*self._existing.values()]
+
+    def _process(self, node: str) -> Node:
+        return self._existing[node]
+
+    def select(self, names: Names) -> Selection:
+        """Validate names; `n*` matches the nodes and `c*` the clients, whatever the node ids."""
+        meant = {"n*": self.nodes, "c*": (CLIENT_NAMES,)}
+        patterns = select(names, self.everyone()).patterns
+        if all(re.fullmatch(r"n\d+", node) for node in self.nodes):
+            return Selection(patterns)
+        return Selection(tuple(x for each in patterns for x in meant.get(each, (each,))))
+
+    async def _check_idle_silence(self, _: float) -> None:
+        self._record_skipped("idle silence: other clients may use these nodes")
+
+    # ------------------------------------------------------------------ faults
+
+    def _crash_actor(self, node: str, path: str) -> None:
+        if path.rpartition("/")[2] in NOT_RESTARTED:
+            _refused(f"crash_actor of {path}", _PROCESS)()
+        super()._crash_actor(node, path)
+
+    async def _order(self, process: Node, order: Arguments) -> None:
+        """Send an order as a lease, with the run's prefix in its id."""
+        if (action := order["action"]) in LASTING:
+            own_id = f"{self.key_prefix}{action}-{order.get('actor', '')}"
+            order = {"id": own_id, **order, "for_s": LEASE_S}
+        await super()._order(process, order)
+
+    async def _keep_renewing(self, node: str) -> None:
+        while True:
+            await trio.sleep(RENEW_S)
+            with suppress(ClusterError):  # the lease outlasts several attempts
+                await self.ask(
+                    node, "faults", action="renew", prefix=self.key_prefix, for_s=LEASE_S
+                )
+
+    # ------------------------------------------------------------------ traces
+
+    async def all_reached(self) -> None:
+        """Wait until every node reaches all others, and begin to copy their traces."""
+        await super().all_reached()
+        for node in self.nodes:
+            page = await self.ask(node, "trace", from_seq=NUMBER_MAX)
+            self._next_seq[node] = page["next_seq"]
+            self._copies[node] = TraceLog(
+                node, prefix=0, capacity=TRACE_RECORDS_MAX, boot_id=page["boot"],
+                vocabulary=VOCABULARY,
+            )  # fmt: skip
+
+    async def _keep_copying(self, node: str) -> None:
+        while True:
+            await trio.sleep(COPY_TRACE_S)
+            with suppress(ClusterError):  # the node keeps its records for the next attempt
+                await self._copy_trace(node)
+
+    async def _copy_trace(self, node: str) -> None:
+        while (copy := self._copies.get(node)) is not None:
+            page = await self.ask(node, "trace", from_seq=self._next_seq[node])
+            if page["boot"] != copy.boot_id:
+                self.product_failed(node, f"node {node} has restarted during the run")
+                return
+            copy.anchor_s, copy.clock_check = page["anchor_s"], ClockCheck(*page["clock"])
+            for record in page["records"]:
+                copy.append(record)
+            self._next_seq[node] = page["next_seq"]
+            if not page["has_more"]:
+                return
+
+    # ------------------------------------------------------------------ the end
+
+    async def clean_up(self, folder: Path) -> list[str]:
+        """Remove the run's faults and keys, and save the traces. Return what may be left."""
+        left: list[str] = []
+
+        async def release(node: str) -> None:
+            try:
+                await self.ask(node, "faults", action="clear", prefix=self.key_prefix)
+            except ClusterError as error:
+                left.append(f"{node} may keep faults for up to {LEASE_S:g} s: {error}")
+            with trio.move_on_after(ANSWER_TIMEOUT_S), suppress(ClusterError):
+                await self._copy_trace(node)  # else its trace ends a little earlier
+            if node in self._copies:
+                write_ring(self._copies[node], folder / f"{node}.trace")
+
+        async with trio.open_nursery() as nursery:
+            for node in self.nodes:
+                nursery.start_soon(release, node)
+        if why := await self._remove_keys():
+            left.append(f"keys may be left ({why}): run hypercache clear {self.key_prefix}")
+        return left
+
+    async def _remove_keys(self) -> str:
+        """Delete until no node holds a key of the run. Return why that has failed, if it has."""
+        why, front = "they are still being deleted", self.key_prefix.encode()
+        network = WebSocketTransport(trust=self._access.trust, streams=self._access.streams)
+        connected = connect(
+            *(each.ws for each in self._processes()), prefix=front, required=False,
+            token=self._access.token, environment=RealEnvironment(None, network),
+        )  # fmt: skip
+        with trio.move_on_after(CLEAN_UP_S):
+            async with connected as cache:
+                while True:
+                    try:
+                        await cache.clear("")
+                        # It spares held locks, and may miss a key that only one owner has.
+                        rest = {key for x in self.nodes for key in await self._versions_at(x)}
+                        if not rest:
+                            return ""
+                        await cache.delete_many(key.removeprefix(front) for key in rest)
+                    except ClusterError as error:
+                        why = str(error)
+                    await trio.sleep(PERIOD_S)
+        return why
