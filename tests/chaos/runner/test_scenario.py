@@ -199,7 +199,7 @@ def test_the_verdict_is_the_gravest_of_what_was_violated():
     assert verdict_of(violations(LIVENESS, CONVERGENCE)) is Verdict.VIOLATED
     assert verdict_of(violations(CONVERGENCE, NO_CRASH, LIVENESS)) is Verdict.CRASHED
     codes = [each.exit_code for each in Verdict]
-    assert codes == [0, 1, 2, 3, 5, 5], "held, violated, usage, not live, crashed, failed"
+    assert codes == [0, 1, 2, 3, 5, 5, 130], "in the order of `Verdict`"
 
 
 # --------------------------------------------------------------------------- what is left
