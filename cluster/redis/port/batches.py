@@ -181,7 +181,7 @@ class CommandBatch:
     """Commands that are executed together; see the module.
 
     Args:
-        store: the cluster.
+        store: the cluster; None if the batch only gets refused commands.
         value_max: most bytes of a value.
         wall_ms: the wall clock.
         reader: of the client; None: a new one.
@@ -191,7 +191,7 @@ class CommandBatch:
 
     def __init__(
         self,
-        store: RecordStore,
+        store: RecordStore | None,
         value_max: int,
         wall_ms: Callable[[], int],
         reader: Reader | None = None,
@@ -204,7 +204,7 @@ class CommandBatch:
         self._is_apart: Final = is_apart
         self._leaves_out: Final = room is None and not is_apart
         """Whether the commands get no answers if these are large."""
-        self._store: Final = store
+        self._records: Final = store
         self._value_max: Final = value_max
         self._wall_ms: Final = wall_ms
         self._steps: Final[dict[bytes, KeyStep]] = {}
@@ -213,6 +213,11 @@ class CommandBatch:
         self._left_out: dict[bytes, int] = {}
         """Keys whose commands have no answers, since all would be too large, and the sizes of their
         records."""
+
+    @property
+    def _store(self) -> RecordStore:
+        assert self._records is not None, "a server without a store has only the ordered port"
+        return self._records
 
     def __len__(self) -> int:
         return len(self._jobs)

@@ -27,8 +27,8 @@ from cluster.redis.channels import (
     to_base64,
 )
 from cluster.redis.keyspace_events import KeyspaceEvents
+from cluster.redis.port.cluster_queries import ClusterQueries
 from cluster.redis.port.command_log import add_steps
-from cluster.redis.port.records.store import RecordStore
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.peers import (
     ChannelsHeard,
@@ -116,7 +116,7 @@ class Publisher:
         events: passes keyspace events on to the same clients.
     """
 
-    def __init__(self, node: NodeContext, channels: Channels, store: RecordStore) -> None:
+    def __init__(self, node: NodeContext, channels: Channels, store: ClusterQueries) -> None:
         self._node: Final = node
         self.channels: Final = channels
         self.events: Final = KeyspaceEvents(node, channels)

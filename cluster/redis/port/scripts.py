@@ -73,10 +73,10 @@ class Script:
 
 
 class Scripts:
-    """The scripts that one node knows; `rng` gives them their random numbers."""
+    """The scripts that one node knows, and shares in `store`. `rng` gives them random numbers."""
 
     def __init__(
-        self, store: RecordStore, rng: random.Random, limits: ScriptLimits = ON_ONE_KEY
+        self, store: RecordStore | None, rng: random.Random, limits: ScriptLimits = ON_ONE_KEY
     ) -> None:
         self.limits: Final = limits
         self._store: Final = store
@@ -93,6 +93,8 @@ class Scripts:
 
     async def share(self, source: bytes) -> None:
         """Store a script for all nodes. If that fails, their clients have to send it again."""
+        if self._store is None:
+            return
         value = {script_key(sha_of(source)): bytes((BYTES,)) + source}
         (outcome,) = await self._store.finish(self._store.begin_write(value, 0))
         if isinstance(outcome, ClusterError):
@@ -103,7 +105,7 @@ class Scripts:
         if (known := self._sources.get(name.lower())) is not None:
             return known
         sha = name.decode("latin-1").lower()
-        if len(sha) != len(sha_of(b"")):
+        if self._store is None or len(sha) != len(sha_of(b"")):
             return None
         (record,) = await self._store.read([script_key(sha)])
         if isinstance(record, ClusterError):  # clients react to NOSCRIPT, and send the script

@@ -22,8 +22,8 @@ from cluster.errors import ClusterError, Timeout, Unavailable
 from cluster.redis.core.commands.answers import Answer, Problem
 from cluster.redis.core.commands.cell import CommandError, integer, integer_from
 from cluster.redis.port.client import RespClient
+from cluster.redis.port.cluster_queries import ClusterQueries
 from cluster.redis.port.command_log import RUNNING
-from cluster.redis.port.records.store import RecordStore
 from cluster.redis.port.reports.refusals import RefusalLog
 from cluster.services.asking import ask
 from cluster.services.messages.ring_keeper import GetRing
@@ -91,7 +91,7 @@ class Durability:
     """
 
     node: NodeContext
-    store: RecordStore
+    store: ClusterQueries
     refusals: RefusalLog
     client: RespClient
     may_block: bool = attrs.field(kw_only=True)

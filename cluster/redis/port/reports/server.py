@@ -21,9 +21,9 @@ from cluster.redis.core.commands.patterns import glob
 from cluster.redis.core.commands.syntax import described, wrong_subcommand
 from cluster.redis.core.commands.table import COMMANDS, SCRIPT, RedisCommand, kind_of, plan_of
 from cluster.redis.port.client import RespClient
+from cluster.redis.port.cluster_queries import ClusterQueries
 from cluster.redis.port.command_log import SLOWLOG_MAX, CommandLog
 from cluster.redis.port.port import RespStream
-from cluster.redis.port.records.store import RecordStore
 from cluster.redis.port.reports.activity import Activity
 from cluster.redis.port.reports.refusals import RefusalLog
 from cluster.services.asking import ask
@@ -80,7 +80,7 @@ class Reports:
 
     def __init__(
         self,
-        store: RecordStore,
+        store: ClusterQueries,
         log: CommandLog,
         uptime_s: Callable[[], float],
         settings: Mapping[str, str] | None = None,
