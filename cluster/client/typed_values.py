@@ -1,4 +1,4 @@
-"""Stores the types that msgpack lacks: dates, times, decimals, UUIDs and sets.
+"""Stores the types that msgpack lacks: dates, times, decimals, UUIDs, sets and frozendicts.
 
 Such a value is a map whose only key is a list that names its type: `{["date"]: "2030-01-31"}`. No
 dict has that form.
@@ -26,7 +26,10 @@ _READERS: Final[Mapping[str, Callable[[Any], Any]]] = {
     "uuid": UUID,
     "set": set,
     "frozenset": frozenset,
+    "frozendict": frozendict,
 }
+_CONTENTS: Final = {"set": list, "frozenset": list, "frozendict": dict}
+"""What each collection is stored as. All other types are stored as a string."""
 _NAMES: Final = {
     **{f"datetime.{name}": name for name in ("datetime", "date", "time", "timedelta")},
     "decimal.Decimal": "decimal",
@@ -50,6 +53,13 @@ class _TypeName:
     """A hashable map key that is packed as a list with the type name."""
 
     name: str
+
+
+@attrs.frozen(eq=False)
+class _Frozen:
+    """Stands in for a frozendict, which msgpack would pack as a plain map."""
+
+    items: dict[Any, Any]
 
 
 @attrs.frozen
@@ -84,12 +94,25 @@ def packable(value: Any, new_packer: Callable[[], Callable[[Any], bytes]]) -> An
     """Return a value's msgpack-compatible form, or None if its type is not supported."""
     if type(value) is _TypeName:
         return [value.name]
+    if type(value) is _Frozen:
+        return {_TypeName("frozendict"): value.items}
     name = name_of_type(value)
     if name is None:
         return None
     if isinstance(value, set | frozenset):  # sorted, so that `replace` can compare the bytes
         return {_TypeName(name): sorted(value, key=new_packer())}
     return {_TypeName(name): text_of(value)}
+
+
+def with_frozendicts_marked(value: Any) -> Any:
+    """Return a copy of a value in which every frozendict is replaced so that `packable` gets it."""
+    kind: Any = type(value)
+    if kind in (list, set, frozenset):
+        return kind(map(with_frozendicts_marked, value))
+    if kind not in (dict, frozendict):
+        return value
+    items = {with_frozendicts_marked(key): with_frozendicts_marked(value[key]) for key in value}
+    return items if kind is dict else _Frozen(items)
 
 
 def name_of_type(value: Any) -> str | None:
@@ -118,7 +141,7 @@ def typed(name: str, content: Any) -> Any:
         )
     if name not in _READERS:
         raise ValueError(f"the type {name!r:.80} is not one of {', '.join(_READERS)}")
-    if type(content) is not (list if name.endswith("set") else str):
+    if type(content) is not _CONTENTS.get(name, str):
         raise ValueError(f"a {name} is not made of {type(content).__name__}")
     try:
         return _READERS[name](content)

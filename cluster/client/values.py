@@ -3,9 +3,9 @@
 A body is one flags byte that names the encoding, followed by the value. `bytes` and `str` are
 stored unchanged, and everything else is encoded by msgpack or the caller's serializer. Nothing is
 pickled. Encoding is strict: a value that would be read back as something else (a tuple as a list, a
-subclass as its base) is rejected when it is written. The exception is an enum member that equals
-its string or integer value, which is stored as that value. `typed_values` handles dates, decimals,
-UUIDs and sets.
+subclass as its base) is rejected when it is written. The exceptions are an enum member that
+equals its string or integer value, which is stored as that value, and a `bytearray` or
+`memoryview`, stored as bytes. `typed_values` handles dates, decimals, UUIDs, sets and frozendicts.
 
 The nodes' value size limit (`--value-max`) is not checked here, since it is known only once the
 client has connected.
@@ -19,8 +19,10 @@ import operator
 from collections.abc import AsyncIterable, Callable, Iterable, Mapping
 from contextlib import suppress
 from functools import cache
+from gc import get_referents
 from importlib import import_module
-from types import ModuleType
+from itertools import filterfalse
+from types import ModuleType, NoneType
 from typing import Any, Final, Literal
 
 import msgpack
@@ -52,8 +54,12 @@ _BYTES: Final = bytes((record.BYTES,))
 _STR: Final = bytes((record.STR,))
 _MSGPACK: Final = bytes((record.MSGPACK,))
 _CUSTOM: Final = bytes((record.CUSTOM,))
-_BASES: Final = (str, bytes, int, float, list, dict, set, frozenset)
+_BASES: Final = (str, bytes, int, float, list, dict, frozendict, set, frozenset)
 """Types that can be stored, although their subclasses cannot."""
+_CONTAINERS: Final = frozenset((list, dict, set, frozenset, frozendict))
+_PLAIN: Final = frozenset((NoneType, bool, int, float, str, bytes, list, dict, set, frozenset))
+"""Types whose instances refer to nothing but their items."""
+_EMPTY_MAP: Final = 0x80
 _ONLY_BYTES: Final = frozenset((bytes,))
 _ONLY_STR: Final = frozenset((str,))
 _SHOWN_CHARS: Final = 80
@@ -326,9 +332,18 @@ class ValueCodec:
                 return _MSGPACK + value
             if self._serializer is not None:
                 return _CUSTOM + dumped(self._serializer, value)
-            if isinstance(value, enum.Enum):
+            kind = type(value)
+            if kind not in _PLAIN and isinstance(value, enum.Enum):
                 return self.encode(_plain(value))
-            return _MSGPACK + self._packed(value)
+            try:
+                pack = self._packers.pop()
+            except IndexError:
+                pack = _packer()
+            data = pack(value)
+            if kind in _CONTAINERS and (kind is frozendict or _holds_frozendict(value, data)):
+                data = pack(_typed_values().with_frozendicts_marked(value))
+            self._packers.append(pack)  # a failed packer is dropped: it still holds partial output
+            return _MSGPACK + data
         except Exception as error:
             _let_interruptions_pass(error)
             if self._serializer is None or inspect.isawaitable(value):
@@ -336,15 +351,6 @@ class ValueCodec:
             why = _described(error)
             text = f"the serializer cannot store a value of type {type_name(value)}: {why}"
             raise InvalidValue(text) from error
-
-    def _packed(self, value: Any) -> bytes:
-        try:
-            pack = self._packers.pop()
-        except IndexError:
-            pack = _packer()
-        data = pack(value)
-        self._packers.append(pack)  # a failed packer is dropped: it still holds partial output
-        return data
 
     def encode_all(self, values: Iterable[Any]) -> list[bytes]:
         """Encode several values as bodies, in order.
@@ -473,7 +479,9 @@ def check_lengths(data: bytes) -> None:
 
 def _unpacked(data: bytes) -> Any:
     """Unpack a msgpack value, which any client may have packed."""
-    if len(data) >= _SKIMMED_BYTES_MIN:  # avoids a call for most reads
+    if len(data) >= _SKIMMED_BYTES_MIN:
+        with suppress(ValueError, TypeError):  # lists that would fit a small value need no check
+            return msgpack.unpackb(data, strict_map_key=False, max_array_len=_SKIMMED_BYTES_MIN)
         check_lengths(data)
     try:
         return msgpack.unpackb(data, strict_map_key=False)
@@ -491,6 +499,22 @@ def _packer() -> Callable[[Any], bytes]:
     packer = msgpack.Packer(strict_types=True, autoreset=True, default=_plain)
     pack: Callable[[Any], bytes] = packer.pack
     return pack
+
+
+def _holds_frozendict(container: Any, packed: bytes) -> bool:
+    """Return whether a container that was packed has a frozendict at any depth.
+
+    msgpack packs one like a dict, without asking `_plain`. This search runs for every container, so
+    it handles a whole level of nesting at a time in C, and skips the types of the last level.
+    """
+    level = container if type(container) is list else get_referents(container)
+    while below := get_referents(*level):
+        if not _PLAIN.issuperset(map(type, level)):
+            if frozendict in map(type, level):
+                return True
+            below = get_referents(*[each for each in level if type(each) in _CONTAINERS])
+        level = below
+    return _EMPTY_MAP in packed and frozendict in map(type, filterfalse(None, level))
 
 
 def _plain(value: Any) -> Any:

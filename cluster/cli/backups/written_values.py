@@ -37,6 +37,7 @@ _FORMS: Final = {
     "uuid": '"123e4567-e89b-12d3-a456-426614174000"',
     "set": '[1, "a"], without lists and dicts in it',
     "frozenset": '[1, "a"], without lists and dicts in it',
+    "frozendict": '{"a": 1}',
 }
 
 

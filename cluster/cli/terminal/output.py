@@ -54,7 +54,7 @@ def json_ready(value: Any) -> Any:
             return {"b64": base64.b64encode(value).decode()}
     if isinstance(value, float) and not math.isfinite(value):
         return {"float": str(value)}
-    if isinstance(value, dict):
+    if isinstance(value, dict | frozendict):
         return {_json_key(key): json_ready(item) for key, item in value.items()}
     if isinstance(value, list | tuple):
         return [json_ready(item) for item in value]

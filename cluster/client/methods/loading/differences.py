@@ -63,7 +63,7 @@ def _parts(one: Any, other: Any) -> _Pairs | None:
     """Pair up the parts of two objects of one type, or return None if they clearly differ."""
     if type(one) in _SCALARS:
         return () if repr(one) == repr(other) else None
-    if isinstance(one, list | tuple | dict | set | frozenset):
+    if isinstance(one, list | tuple | dict | frozendict | set | frozenset):
         return _items(one, other) if len(one) == len(other) else None
     if isinstance(one, dt.datetime | dt.time) and _zone_of(one) != _zone_of(other):
         return None
@@ -93,11 +93,11 @@ def _items(one: Any, other: Any) -> _Pairs:
         return zip(one, other, strict=True)
     copied_keys = {key: key for key in other}
     has_equal_keys = all(key in copied_keys for key in one)
-    if not has_equal_keys and not isinstance(one, dict):  # the items cannot be paired up
+    if not has_equal_keys and isinstance(one, set | frozenset):  # the items cannot be paired up
         return [(Counter(map(type, one)), Counter(map(type, other)))]
     keys = [copied_keys[key] for key in one] if has_equal_keys else list(other)
     pairs = list(zip(one, keys, strict=True))
-    if isinstance(one, dict):
+    if isinstance(one, dict | frozendict):
         pairs += [(one[key], other[copied]) for key, copied in pairs]
     return pairs
 
