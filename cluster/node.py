@@ -55,6 +55,7 @@ from cluster.process.memory import (
 )
 from cluster.process.otlp import check_exporter
 from cluster.process.output import add_output_metrics, output_in_threads
+from cluster.process.preloading import preload_node
 from cluster.process.service_manager import EXIT_UNSAVED, READY, STOPPING, notify
 from cluster.process.signals import follow_signals, receive_signals
 from cluster.process.stall_detector import StallDetector
@@ -135,6 +136,7 @@ async def _process_tasks(
         await notify(STOPPING)
         await shut_down(node)
 
+    preload_node()
     machine = memory.for_node(node.config.memory_max_in)
     add_output_metrics(node.registry)
     add_cpu_metrics(node.registry)

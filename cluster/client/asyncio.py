@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 from cluster.client.drivers.access import ClientAccess
 from cluster.client.drivers.loops import LoopKind, NotConnected, already_open, elsewhere, loop_here
 from cluster.client.drivers.on_asyncio import AsyncioDriver
+from cluster.client.drivers.preloading import preload_client
 from cluster.client.entry import Consistency, Entry, Stamp
 from cluster.client.methods import cache as _cache
 from cluster.client.methods.arguments import (
@@ -104,6 +105,7 @@ class _Connecting(NotConnected):
         if loop_here() is not LoopKind.ASYNCIO:
             raise elsewhere("the asyncio client")
         settings = self._settings()
+        preload_client()
         identity = near_identity(settings.near, self._seeds, self._access)
         driver = AsyncioDriver(self._seeds, self._codec, self._access)
         try:

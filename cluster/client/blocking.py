@@ -15,9 +15,10 @@ import inspect
 import os
 import threading
 import weakref
+from collections import deque
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
-from functools import wraps
+from functools import partial, wraps
 from types import TracebackType
 from typing import (
     TYPE_CHECKING,
@@ -30,10 +31,12 @@ from typing import (
 )
 
 from cluster.client.drivers.access import ClientAccess
+from cluster.client.drivers.at_exit import clean_up_after
 from cluster.client.drivers.background import IdleWatch, result_of
 from cluster.client.drivers.host import process_id
 from cluster.client.drivers.loops import LoopKind, elsewhere, loop_here
 from cluster.client.drivers.on_threads import ThreadsDriver
+from cluster.client.drivers.preloading import preload_client
 from cluster.client.entry import Consistency, Entry, Stamp
 from cluster.client.machine.statistics import Statistics
 from cluster.client.methods import cache as _cache
@@ -50,7 +53,7 @@ from cluster.client.methods.lock import Lock, LockBlock
 from cluster.client.near.options import Near
 from cluster.client.values import OMITTED, ConsistencyOrName, Duration, Key
 from cluster.core.membership.home import Home
-from cluster.errors import InvalidValue
+from cluster.errors import InvalidValue, Unavailable
 from cluster.net.tcp import dns_threads
 from cluster.plugins import Serializer
 
@@ -204,16 +207,20 @@ class Cache:
 
     def _begin(self) -> _cache.Cache:
         """Begin a session; nothing is sent before the first call."""
+        preload_client()
         seeds, codec, settings, access = self._arguments
         identity = near_identity(settings.near, seeds, access)
-        driver = ThreadsDriver(seeds, codec, access, self._members, self._home)
+        try:
+            driver = ThreadsDriver(seeds, codec, access, self._members, self._home)
+        except OSError as error:
+            raise Unavailable(f"cannot open a socket: {error.strerror}") from error
         held = near_cache(
             settings, driver, driver.now, identity, rest_every=0, catch_up=driver.catch_up
         )
         begun = _cache.Cache(driver, settings, held)
         session: _cache.Cache = self.__dict__.setdefault("_session", begun)
         if session is begun:
-            self._at_end = weakref.finalize(self, _end, driver, os.getpid())
+            self._at_end = clean_up_after(self, partial(_end, driver, os.getpid()))
         else:  # another thread was faster
             driver.close()
         return session
@@ -339,6 +346,16 @@ class Cache:
         self._at_end.detach()
         driver.forked()
 
+    def _for_another_process(self) -> "Callable[[], Cache]":
+        """Return a function that can be pickled, and that returns an equivalent client."""
+        _, _, _, access = self._arguments
+        if access.token is not None or access.tls is not None:  # pickles may be stored
+            raise TypeError(
+                "a client with a token or TLS cannot be sent to another process: give `cached` a "
+                "function from an importable module that returns the client"
+            )
+        return partial(_equivalent_client, self._arguments)
+
     def _watches(self) -> IdleWatch | None:
         """Return the session's `IdleWatch`, or None if there is no session."""
         session = self.__dict__.get("_session")
@@ -433,13 +450,23 @@ async def _exit(
     return await block.__aexit__(kind, error, trace)
 
 
+def _equivalent_client(arguments: tuple[Any, ...]) -> Cache:
+    """Return a client with these arguments. The tasks of one worker share it."""
+    for cache in list(_received):
+        if cache._arguments == arguments:  # noqa: SLF001 - of this module
+            return cache
+    _received.append(cache := Cache(*arguments))
+    return cache
+
+
 def _end(driver: ThreadsDriver, process: int) -> None:
-    """Close a garbage-collected cache's session, unless it belongs to the parent process."""
+    """Close the session of a cache that was left open, unless it belongs to the parent process."""
     if os.getpid() == process:
         driver.abandon()
 
 
 _caches: Final[weakref.WeakSet[Cache]] = weakref.WeakSet()
+_received: Final = deque[Cache](maxlen=16)
 _parting: Final = threading.Lock()
 
 

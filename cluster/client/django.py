@@ -51,7 +51,7 @@ from cluster.client.methods.error_log import warn
 from cluster.client.methods.retry_pauses import PASSING
 from cluster.client.near.fresh_reads import FreshReads, begin_fresh_reads, end_fresh_reads
 from cluster.client.values import seconds_of
-from cluster.errors import BatchError, ClusterError, ConfigError, NodeFailed, Timeout
+from cluster.errors import BatchError, ClusterError, ConfigError, NodeFailed, Timeout, Unavailable
 from cluster.plugins import Serializer
 
 if TYPE_CHECKING:
@@ -409,7 +409,10 @@ class Cache(BaseCache):
             client: must be None. It exists to match the django-redis signature.
             thread_local: whether only the thread that acquired the lock can release it.
         """
-        from cluster.client.adapters.django_lock import DjangoLock  # noqa: PLC0415 - imports redis-py
+        try:
+            from cluster.client.adapters.django_lock import DjangoLock  # noqa: PLC0415 - imports redis-py
+        except OSError as error:  # no free descriptors
+            raise Unavailable(f"cannot import the lock's modules: {error}") from error
 
         if client is not None:
             raise TypeError("lock() cannot use a Redis client: remove the argument `client`")

@@ -17,6 +17,7 @@ from cluster.environment import MachineClock
 from cluster.errors import ClusterError, NodeFailed
 from cluster.process.descriptors import current_budget
 from cluster.process.otlp import check_exporter
+from cluster.process.preloading import preload_node
 
 START_TIMEOUT_S: Final = 120.0
 END_TIMEOUT_S: Final = 60.0
@@ -116,6 +117,7 @@ class NodeThread(threading.Thread):
     @contextlib.asynccontextmanager
     async def _attend(self, node: Node) -> AsyncIterator[trio.Nursery]:
         """During the block, tell other threads how far the node is, and stop it on request."""
+        preload_node()
 
         async def stop_at(event: trio.Event) -> None:
             await event.wait()

@@ -39,13 +39,16 @@ SERVER = [
 ]  # fmt: skip
 """Modules that `hypercache get` does not need."""
 
+PRELOADED = ["cattrs", "cluster.core.ring.placement.assign"]
+"""Those of them that a client imports when it connects, for refusals and for routing."""
+
 OTHERS = [
-    *(name for name in SERVER if name != "asyncio"),
+    *(name for name in SERVER if name not in ("asyncio", *PRELOADED)),
     "cluster.environment", "h11", "h2", "pytest", "trio", "trio_websocket", "wsproto",
 ]  # fmt: skip
 """Modules that a program without trio does not need."""
 
-MODULES_MAX = 122
+MODULES_MAX = 190
 """The most modules of this project in a client without trio. Each delays the start of every
 program.
 """

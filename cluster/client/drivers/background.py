@@ -66,7 +66,9 @@ class _Thread(threading.Thread):
     def __init__(
         self, function: Callable[..., Awaitable[None]], arguments: tuple[Any, ...]
     ) -> None:
-        super().__init__(name="cluster.client", daemon=True)
+        super().__init__(name="cluster.client")
+        with suppress(RuntimeError):  # a subinterpreter waits for its threads instead
+            self.daemon = True
         self._work = function, arguments
         self._variables = copy_context()
 
@@ -211,12 +213,12 @@ class IdleWatch:
             self.is_running = True  # a signal handler interrupted the previous start
             return
         self._is_over = is_over = _StopSignal()
-        self._thread = thread = threading.Thread(
-            target=self._run, args=(is_over,), name="cluster.client while idle", daemon=True
-        )
         try:
+            self._thread = thread = threading.Thread(
+                target=self._run, args=(is_over,), name="cluster.client while idle", daemon=True
+            )
             thread.start()
-        except RuntimeError:  # threads are unavailable, so calls must check the connections
+        except RuntimeError:  # no daemon threads here, so calls must check the connections
             self._is_paused = True
         else:
             self.is_running = True

@@ -31,6 +31,7 @@ from cluster.net.addresses import parse_address
 from cluster.net.tcp.dns_threads import LookupResult, SocketAddress, find
 from cluster.net.tcp.error_texts import system_text
 from cluster.net.tcp.keep_alive import keep_alive
+from cluster.net.tls.errors import why_not
 from cluster.wire.codec import CodecName
 
 _CLOSED: Final = "the client is closed"
@@ -478,8 +479,6 @@ class AsyncioDriver:
 
 def _why_connection_failed(error: Exception) -> str:
     if isinstance(error, ssl.SSLError):
-        from cluster.net.tls.errors import why_not  # noqa: PLC0415 - most clients do without
-
         return why_not(error)
     return system_text(error).lower() if isinstance(error, OSError) and error.errno else str(error)
 

@@ -9,6 +9,7 @@ import trio
 from cluster.client.drivers.access import ClientAccess
 from cluster.client.drivers.limits import FRAME_BYTES_MAX
 from cluster.client.drivers.on_trio import TrioDriver
+from cluster.client.drivers.preloading import preload_client
 from cluster.environment import Environment, RealEnvironment
 from cluster.net.interface import ConnectionLimits
 from cluster.plugins import StreamTransport
@@ -56,5 +57,6 @@ def real_environment(trust: "Trust | None", streams: StreamTransport | None = No
     """Return the real environment. Websockets are imported late, as simulations do not use them."""
     from cluster.net.websocket.transport import WebSocketTransport  # noqa: PLC0415 - see above
 
+    preload_client()
     limits = ConnectionLimits(frame_bytes_max=FRAME_BYTES_MAX)
     return RealEnvironment(None, WebSocketTransport(limits, trust=trust, streams=streams))

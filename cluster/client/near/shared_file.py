@@ -22,13 +22,13 @@ import os
 import stat
 import struct
 import sys
-import weakref
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from cluster.client.drivers import host
+from cluster.client.drivers.at_exit import clean_up_after
 from cluster.client.near.shared_table import LAYOUT, memory_size
 from cluster.unix import IS_UNIX
 
@@ -76,7 +76,8 @@ class SharedFile:
         """The descriptor that keeps the file from being removed; empty after `close`."""
         self._lockers: Final[dict[int, _Descriptor]] = {}
         """One descriptor per process id, since an inherited one shares the parent's locks."""
-        self._finalizer: Final = weakref.finalize(self, _leave, root, self._in_use, self._lockers)
+        self._leave: Final = functools.partial(_leave, root, self._in_use, self._lockers)
+        clean_up_after(self, self._leave)
         try:
             mapped = self._in_use[0].reopen()  # a mapping would keep the locks of its descriptor
             self.buffer: Final = _map(mapped, size)
@@ -124,7 +125,7 @@ class SharedFile:
 
     def close(self) -> None:
         """Remove the file if this was its last user. Calls in other threads can still finish."""
-        self._finalizer()
+        self._leave()
 
 
 class _Descriptor:
@@ -134,7 +135,11 @@ class _Descriptor:
         self.number: Final = os.open(path, os.O_RDWR | flags, 0o600)
         self.holders: Final[dict[int, object]] = {}
         """The holder of each locked byte, because the kernel does not distinguish threads."""
-        weakref.finalize(self, os.close, self.number).atexit = False
+
+    def __del__(self, close: Callable[[int], None] = os.close) -> None:
+        # Not `weakref.finalize`, which stops working while the exit handlers run.
+        if hasattr(self, "number"):
+            close(self.number)
 
     def reopen(self) -> "_Descriptor":
         """Return a descriptor of the same file that has its own locks."""

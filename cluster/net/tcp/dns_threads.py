@@ -10,6 +10,7 @@ import os
 import socket
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any, Final, TypeAlias
 
 LOOKUPS_MAX: Final = 64
@@ -55,7 +56,9 @@ def find(host: str, port: int, then: Callable[[LookupResult], None]) -> None:
             )
         elif is_first:
             name = f"lookup of {host}"
-            thread = threading.Thread(target=_look_up, args=(host, port), name=name, daemon=True)
+            thread = threading.Thread(target=_look_up, args=(host, port), name=name)
+            with suppress(RuntimeError):  # a subinterpreter waits for its threads instead
+                thread.daemon = True
             try:
                 thread.start()
             except RuntimeError as error:  # no more threads can be started
