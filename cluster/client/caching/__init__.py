@@ -175,15 +175,16 @@ def cached[**P, R](
 
     def decorate(function: Callable[P, R]) -> CachedFunction[P, R]:
         made: Any = _Results(function, cache, options)
+        # These functions must not name `P` in annotations, since cloudpickle cannot send it.
         if made.is_async:
 
             @functools.wraps(function)
             @must_be_awaited
-            async def call(*args: P.args, **kwargs: P.kwargs) -> Any:
+            async def call(*args: Any, **kwargs: Any) -> Any:
                 return await made.get(args, kwargs)
 
             # Frameworks await only coroutine functions, as FastAPI does for background tasks.
-            async def invalidate(*args: P.args, **kwargs: P.kwargs) -> None:
+            async def invalidate(*args: Any, **kwargs: Any) -> None:
                 await made.invalidate(args, kwargs)
 
             async def invalidate_all() -> None:
@@ -191,10 +192,10 @@ def cached[**P, R](
         else:
 
             @functools.wraps(function)
-            def call(*args: P.args, **kwargs: P.kwargs) -> Any:
+            def call(*args: Any, **kwargs: Any) -> Any:
                 return made.get(args, kwargs)
 
-            def invalidate(*args: P.args, **kwargs: P.kwargs) -> Any:  # type: ignore[misc]  # not async
+            def invalidate(*args: Any, **kwargs: Any) -> Any:  # type: ignore[misc]  # not async
                 return made.invalidate(args, kwargs)
 
             invalidate_all = made.invalidate_all
@@ -265,6 +266,12 @@ class _Results:
             if options.key is None
             else CustomKeys(function, self._name, options.key)
         )
+
+    def __getstate__(self) -> dict[str, Any]:
+        """Let cloudpickle send the function of a script. Its blocking client connects again."""
+        if hasattr(type(self._cache), "_for_another_process"):
+            return vars(self) | {"_cache": self._cache._for_another_process()}  # noqa: SLF001 - of this package
+        return vars(self)
 
     def set_owner(self, owner: type) -> None:
         """Record the class whose body holds the function."""

@@ -185,7 +185,7 @@ async def test_a_refresh_whose_arguments_were_changed_is_not_stored(town):
 @in_time
 async def test_a_later_result_that_is_not_kept_is_told_about_once(town):
     async with town.client("a") as cache:
-        for later in ([object()], [b"x" * VALUE_MAX], [range(2)]):
+        for later in ([object()], [b"x" * VALUE_MAX], [{}.keys()]):
 
             async def rows(number, later=later):
                 return later if number else []
@@ -247,9 +247,9 @@ async def test_results_that_cannot_be_kept_are_told_about_once(town):
             @cached(cache, ttl=60)
             async def pair():
                 await trio.lowlevel.checkpoint()
-                return 1, range(2)
+                return 1, {}.keys()
 
-            assert await pair() == await pair() == (1, range(2))
+            assert await pair() == await pair() == (1, {}.keys())
     (line,) = lines
     assert "pair is called each time: its result is not cached" in line
 

@@ -63,7 +63,10 @@ class Entity:
 
 EQUAL = [
     [0, False, 0.0, -0.0, Decimal("0.00")],
-    [1, True, 1.0, Fraction(1), Rank.FIRST],
+    [1, True, 1.0, Fraction(1), Rank.FIRST, 1 + 0j],
+    [b"a", bytearray(b"a"), memoryview(b"a")],
+    [range(0), range(2, 2)],
+    [{}, frozendict()],
     [0.5, Decimal("0.50"), Fraction(1, 2)],
     [2**60 + 1, Decimal(2**60 + 1)],
     [10**400, Decimal("1e400")],
@@ -71,6 +74,7 @@ EQUAL = [
     [(20,), Celsius(20)],
     [{1, 2}, frozenset((2.0, True))],
     [{"a": 1, "b": 2}, {"b": 2, "a": 1}, OrderedDict(b=2, a=1), Counter("abb")],
+    [{"c": 1, "d": 2}, frozendict(c=1, d=2), frozendict(d=2.0, c=1)],
     [NOON, NOON.astimezone(ZoneInfo("Asia/Tokyo")), NOON.replace(fold=1)],
     [Path("a"), PurePosixPath("a")],
     [Filter(), Filter(colour="red")],

@@ -28,7 +28,7 @@ from cluster.client.caching.keys.descriptions import Details, text_of
 from cluster.client.caching.keys.equality import canonical_text
 from cluster.client.caching.keys.escapes import with_stable_escapes
 from cluster.client.caching.keys.identity import FunctionIdentity
-from cluster.client.caching.keys.names import filled, is_bound, parts_of
+from cluster.client.caching.keys.names import filled, is_bound, parts_of, variable_of
 from cluster.client.caching.keys.receivers import receiver_classes_of
 from cluster.client.caching.keys.signatures import (
     Arguments,
@@ -278,7 +278,7 @@ def _text_of_argument(parameter: Parameter | None, value: Any) -> str:
     try:
         # FastAPI placeholders such as `Depends()` need this check, since `text_of` accepts them.
         if not is_default or type(value).__module__ != "fastapi.params":
-            return text_of(value)
+            return _text_of_default(value) if is_default else text_of(value)
         why = "is a placeholder of FastAPI"
     except InvalidKey as error:
         why = str(error)
@@ -297,6 +297,12 @@ def _text_of_argument(parameter: Parameter | None, value: Any) -> str:
     )
 
 
+def _text_of_default(value: Any) -> str:
+    """Return the text of a parameter's default. That role identifies even a local sentinel."""
+    is_local = type(value) is sentinel and not variable_of(value)
+    return f"default{{{value.__name__!r}}}" if is_local else text_of(value)
+
+
 def _unquoted_text(value: Any) -> str:
     """Return a canonical text in which "7" equals 7, as decorators may convert URL parameters."""
     return canonical_text(value).strip("'")
@@ -308,7 +314,7 @@ def _texts_of_defaults(function: Any) -> set[str]:
     for layer in functions_inside(function):
         for parameter in signature_of(layer, follow_wrapped=False).parameters.values():
             with suppress(InvalidKey, RecursionError):  # no cached call can pass such a default
-                text_of(parameter.default)
+                _text_of_default(parameter.default)
                 texts.add(_unquoted_text(parameter.default))
     return texts
 
@@ -330,6 +336,6 @@ def _is_default(parameter: Parameter, text: str) -> bool:
         return False
     try:
         with Details():
-            return text_of(parameter.default) == text
+            return _text_of_default(parameter.default) == text
     except InvalidKey:  # the argument has a text, so it cannot be the default
         return False

@@ -128,7 +128,7 @@ def _parts_of(value: Any) -> Iterable[Any]:
     kind: Any = type(value)
     if kind in (list, tuple, set, frozenset):
         return list(value)
-    if kind in (dict, MappingProxyType):
+    if kind in (dict, frozendict, MappingProxyType):
         return list(value.items())
     if only_caches(value):
         return [value.__wrapped__]

@@ -15,10 +15,19 @@ import functools
 import inspect
 import math
 from collections import OrderedDict, defaultdict
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from contextvars import ContextVar
+from operator import attrgetter
 from pathlib import PosixPath, PurePath, WindowsPath
-from types import BuiltinMethodType, FunctionType, MemberDescriptorType, ModuleType
+from types import (
+    BuiltinMethodType,
+    EllipsisType,
+    FunctionType,
+    MemberDescriptorType,
+    ModuleType,
+    NotImplementedType,
+)
 from typing import Any, Final, Self
 
 from cluster.client.caching.keys.definitions import (
@@ -37,6 +46,7 @@ from cluster.client.caching.keys.names import (
     is_identified_by_name,
     layers_of,
     name_of,
+    variable_of,
 )
 from cluster.client.caching.keys.scripts import script_of
 from cluster.errors import InvalidKey
@@ -44,7 +54,17 @@ from cluster.errors import InvalidKey
 _CLASSES_REMEMBERED: Final = 1024
 _PLAIN: Final = (str, int, float, bytes)
 _EXACT: Final = frozenset((type(None), bool, *_PLAIN))
-_CONTAINERS: Final = (list, tuple, set, frozenset, dict)
+_CONTAINERS: Final = (list, tuple, set, frozenset, dict, frozendict)
+_PARTS: Final[Mapping[type, Callable[[Any], tuple[Any, ...]]]] = {
+    bytearray: lambda data: (bytes(data),),
+    complex: attrgetter("real", "imag"),
+    range: attrgetter("start", "stop", "step"),
+    slice: attrgetter("start", "stop", "step"),
+    memoryview: lambda view: (bytes(view), view.format, view.shape, view.readonly),
+    EllipsisType: lambda _: (),
+    NotImplementedType: lambda _: (),
+}
+"""The other built-in types, and the values that describe an instance completely."""
 NAMED_TYPES: Final = frozenset(
     (
         "datetime.date", "datetime.datetime", "datetime.time", "datetime.timedelta",
@@ -115,6 +135,10 @@ def text_of(value: Any) -> str:
         return _text_of_plain(value, kind)
     if kind in _CONTAINERS:  # checked early, as they may be large and nested
         return _text_of_items(value, kind)
+    if kind in _PARTS:
+        return f"{kind.__name__}{{{', '.join(map(text_of, _PARTS[kind](value)))}}}"
+    if kind is sentinel:
+        return _text_of_sentinel(value)
     if issubclass(kind, enum.Enum):
         return _text_of_member(value)
     if issubclass(kind, type):
@@ -179,11 +203,12 @@ def _text_of_plain(value: Any, base: Any) -> str:
 
 def _text_of_items(value: Any, base: Any) -> str:
     """Return a value's text, treating it as the built-in container type `base`."""
-    if base is dict:
+    if base is dict or base is frozendict:
         # An `OrderedDict` stores its order separately from the underlying dict.
-        pairs = OrderedDict.items(value) if isinstance(value, OrderedDict) else dict.items(value)
+        pairs = OrderedDict.items(value) if isinstance(value, OrderedDict) else base.items(value)
         inner = ", ".join(f"{text_of(key)}: {text_of(held)}" for key, held in pairs)
-        return f"dict{{{inner}}}" if len(pairs) > 1 else f"dict[{inner}]"
+        is_short = base is dict and len(pairs) <= 1
+        return f"dict[{inner}]" if is_short else f"{base.__name__}{{{inner}}}"
     texts = map(text_of, base.__iter__(value))
     inner = ", ".join(sorted(texts) if base in (set, frozenset) else texts)
     return f"frozenset{{{inner}}}" if base is frozenset else f"{base.__name__}[{inner}]"
@@ -204,6 +229,16 @@ def _text_of_member(member: enum.Enum) -> str:
     is_declared = kind.__members__.get(member.name) is member
     inner = repr(member.name) if is_declared else text_of((member.name, member.value))
     return f"{text_of_class(kind)}{{{inner}}}"
+
+
+def _text_of_sentinel(value: sentinel) -> str:
+    """Identify a sentinel by its variable, since different ones may have the same name."""
+    variable = variable_of(value)
+    if not variable:
+        raise InvalidKey("is a sentinel that no global variable of its module holds")
+    if (details := _details.get()) and (script := script_of(value)):
+        details.scripts.add(script)
+    return f"sentinel{{{imported_name(value.__module__)}.{variable}, {value.__name__!r}}}"
 
 
 def _text_of_named(value: Any, base: Any) -> str:

@@ -46,7 +46,9 @@ def canonical_text(value: Any) -> str:
         return canonical_text(str.__str__(value))
     if issubclass(kind, bytes):
         return bytes.__repr__(value)
-    if issubclass(kind, list | tuple | set | frozenset | dict):
+    if kind is bytearray or kind is memoryview:
+        return repr(bytes(value))
+    if issubclass(kind, list | tuple | set | frozenset | dict | frozendict):
         return _text_of_items(value)
     if issubclass(kind, PurePath):
         path = str(value).lower() if isinstance(value, PureWindowsPath) else str(value)
@@ -100,6 +102,8 @@ def _compared_fields(kind: Any) -> list[str]:
 
 
 def _text_of_number(number: Any) -> str:
+    if type(number) is complex and not number.imag:
+        number = number.real
     try:
         rounded = float(number)
     except OverflowError, TypeError, ValueError:  # too large, complex, or a signalling NaN
@@ -110,8 +114,9 @@ def _text_of_number(number: Any) -> str:
 
 
 def _text_of_items(value: Any) -> str:
-    if isinstance(value, dict):
-        items = [pair for pair in dict.items(value) if type(value) is not Counter or pair[1]]
+    if isinstance(value, dict | frozendict):
+        base: Any = dict if isinstance(value, dict) else frozendict
+        items = [pair for pair in base.items(value) if type(value) is not Counter or pair[1]]
         pairs = sorted(f"{canonical_text(key)}: {canonical_text(held)}" for key, held in items)
         return f"dict{{{', '.join(pairs)}}}" if len(pairs) > 1 else f"dict[{''.join(pairs)}]"
     texts = map(canonical_text, value)

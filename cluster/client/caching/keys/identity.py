@@ -70,6 +70,11 @@ class FunctionIdentity:
                 if hasattr(layer, "__qualname__"):
                     first_holder(layer)
 
+    def __getstate__(self) -> dict[str, Any]:
+        """Finalize the suffix of a pickled copy, whose process may lack the function's module."""
+        self.suffix()
+        return vars(self) | {"_is_final": True}
+
     def freeze(self) -> None:
         """Finalize the suffix. Until the first call, the function's variables may still change."""
         self.suffix()

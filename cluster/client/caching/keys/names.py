@@ -207,6 +207,22 @@ def variables_of(module: str) -> Mapping[str, Any]:
     return getattr(sys.modules.get(module), "__dict__", {})
 
 
+def variable_of(value: sentinel) -> str:
+    """Return the global variable or class attribute that holds a sentinel, or "" if none does."""
+    variables = variables_of(value.__module__)
+    if _look_up(variables, value.__name__) is value:
+        return str(value.__name__)
+    return next((name for name, held in list(variables.items()) if held is value), "")
+
+
+def sentinel_in(module: str, variable: str) -> sentinel:
+    """Undo `variable_of` without importing anything, or raise `LookupError`."""
+    found = _look_up(variables_of(module), variable)
+    if type(found) is not sentinel:
+        raise LookupError(variable)
+    return found
+
+
 def instance_dict(value: Any) -> Mapping[str, Any]:
     """Return an object's `__dict__`, bypassing attribute hooks, since a proxy may raise."""
     try:

@@ -41,6 +41,15 @@ class ReceiverClasses:
         self._definer: Final = (method.__module__, owner_name(method))
         _definitions[self._name] += not is_bound
 
+    def __getstate__(self) -> tuple[dict[str, Any], int]:
+        return vars(self), _definitions[self._name]
+
+    def __setstate__(self, state: tuple[dict[str, Any], int]) -> None:
+        """Adopt the sender's count, since this process may get only one of the methods."""
+        attributes, count = state
+        vars(self).update(attributes)
+        _definitions[self._name] = max(_definitions[self._name], count)
+
     def suffix(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
         """Return the key suffix for the class of a call, or raise `InvalidKey`."""
         parameter = receiver_of(self._method)

@@ -1,9 +1,10 @@
 """Reads the parameters of a cached function, and removes the ignored ones from its calls."""
 
 import inspect
-from annotationlib import Format
 from collections.abc import Callable, Collection, Iterator
+from functools import partial
 from inspect import Parameter, Signature
+from types import FunctionType, MethodType
 from typing import Any, Final
 
 from cluster.client.caching.keys.definitions import only_caches
@@ -138,7 +139,7 @@ def without(signature: Signature, names: Collection[str]) -> Signature:
 
 
 def _is_alike(one: Signature, other: Signature) -> bool:
-    """Whether two signatures have the same parameters, apart from their annotations."""
+    """Whether two signatures have the same parameters, with identical defaults."""
     first, second = (
         [(each.name, each.kind, id(each.default)) for each in signature.parameters.values()]
         for signature in (one, other)
@@ -147,10 +148,36 @@ def _is_alike(one: Signature, other: Signature) -> bool:
 
 
 def signature_of(function: Callable[..., Any], *, follow_wrapped: bool = True) -> Signature:
-    """Return a signature without evaluating annotations, which may name classes defined later."""
+    """Return a signature without annotations. Evaluating them would run lazy imports."""
     try:
-        return inspect.signature(
-            function, follow_wrapped=follow_wrapped, annotation_format=Format.STRING
-        )
+        bare = _without_annotations(function, follow_wrapped)
+        return inspect.signature(bare, follow_wrapped=follow_wrapped)
     except ValueError:  # not implemented in Python
         return _ANY
+
+
+def _without_annotations(function: Any, follow_wrapped: bool) -> Any:
+    """Return a callable with the same parameters. `inspect` evaluates annotations in any format."""
+    if inspect.ismethod(function):
+        return MethodType(
+            _without_annotations(function.__func__, follow_wrapped), function.__self__
+        )
+    if getattr(function, "__signature__", None) is not None:
+        return function
+    if follow_wrapped and len(layers := layers_of(function)) > 1:
+        return _without_annotations(layers[1], follow_wrapped)
+    if isinstance(function, partial):
+        inner = _without_annotations(function.func, follow_wrapped)
+        return partial(inner, *function.args, **function.keywords)
+    if inspect.isfunction(function):
+        bare = FunctionType(function.__code__, {}, closure=function.__closure__)
+        bare.__defaults__, bare.__kwdefaults__ = function.__defaults__, function.__kwdefaults__
+        vars(bare).update(vars(function))
+        return bare
+    methods = [inspect.getattr_static(type(function), "__call__", None)]
+    for base in function.__mro__ if isinstance(function, type) else ():
+        methods += [getattr(base, name) for name in ("__new__", "__init__") if name in vars(base)]
+    method = next(filter(inspect.isfunction, methods), None)
+    return (
+        _without_annotations(MethodType(method, function), follow_wrapped) if method else function
+    )

@@ -6,14 +6,16 @@ resolved matches any value.
 
 import builtins
 import inspect
+import re
 import sys
 import typing
+from annotationlib import Format, call_annotate_function
 from collections import ChainMap, defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
-from functools import cached_property
+from functools import cached_property, partial
 from itertools import chain
-from types import NoneType, UnionType
+from types import FunctionType, LazyImportType, NoneType, UnionType
 from typing import Annotated, Any, Final, ForwardRef, Literal, Union
 
 import attrs
@@ -30,7 +32,7 @@ from cluster.client.caching.results.shapes import (
 
 _COLLECTION_MODULES: Final = ("builtins", "collections", "collections.abc")
 """The type arguments of generic classes in these modules describe their items."""
-_COLLECTIONS: Final = (dict, list, set, frozenset)
+_COLLECTIONS: Final = (dict, frozendict, list, set, frozenset)
 _WRAPPERS: Final = (Annotated, typing.Final, typing.Required, typing.NotRequired)
 """Annotations whose first argument is the type."""
 
@@ -83,7 +85,9 @@ class Expected:
             collections = [each for each in values if isinstance(each, _COLLECTIONS)]
             yield self.arguments[0], list(chain.from_iterable(collections))
             for expected in self.arguments[1:2]:  # the type of a mapping's values, if given
-                held = (each.values() for each in collections if isinstance(each, dict))
+                held = (
+                    each.values() for each in collections if isinstance(each, dict | frozendict)
+                )
                 yield expected, list(chain.from_iterable(held))
 
     @cached_property
@@ -144,7 +148,20 @@ def expected_of(function: Callable[..., Any]) -> Expected:
     if not inspect.isfunction(inner):
         return _ANYTHING
     names = ChainMap(_outer_variables(inner), inner.__globals__)
-    return _resolve(annotations_of(inner).get("return", Any), names)
+    return _resolve(_return_annotation(inner), names)
+
+
+def _return_annotation(function: Any) -> Any:
+    """Evaluate a return annotation without running the lazy imports that only parameters name."""
+    annotate: Any = function.__annotate__
+    names = annotate.__code__.co_names if inspect.isfunction(annotate) else ()
+    used = {name: annotate.__globals__[name] for name in names if name in annotate.__globals__}
+    if LazyImportType not in map(type, used.values()):
+        return annotations_of(function).get("return", Any)
+    with_globals = partial(FunctionType, annotate.__code__, closure=annotate.__closure__)
+    text = call_annotate_function(with_globals({}), Format.STRING).get("return", "")
+    needed = {name: used[name] for name in re.findall(r"\w+", text) if name in used}
+    return call_annotate_function(with_globals(needed), Format.FORWARDREF).get("return", Any)
 
 
 def _outer_variables(function: Any) -> dict[str, Any]:

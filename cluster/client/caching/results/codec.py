@@ -65,6 +65,10 @@ class ResultCodec(LoadCodec):
         self._fits: Final = dict[bytes, bool]()
         """Maps the digest of each usable plain result to whether it matches the annotation."""
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Pickle only the function: another process knows other classes."""
+        return ResultCodec, (self._function,)
+
     @cached_property
     def _expected(self) -> Expected:
         return expected_of(self._function)

@@ -14,6 +14,7 @@ from contextlib import closing, suppress
 from datetime import UTC, timezone
 from fractions import Fraction
 from functools import cache, lru_cache, partial
+from operator import attrgetter
 from pathlib import PosixPath, PurePosixPath
 from types import MemberDescriptorType
 from typing import Any, Final
@@ -22,6 +23,7 @@ import attrs
 
 from cluster.client import typed_values
 from cluster.client.caching.keys.hashes import ATTRS_HASH, REMEMBERS_HASH, remembers_hash
+from cluster.client.caching.keys.names import sentinel_in, variable_of
 from cluster.client.caching.results.shapes import (
     fingerprint_of,
     is_model,
@@ -71,6 +73,14 @@ def _mapping_form(kind: type) -> Form:
     return Form(kind.__name__, lambda mapping: [dict(mapping)], lambda parts: kind(parts[0]))
 
 
+def _attribute_form(kind: type, *names: str) -> Form:
+    return Form(kind.__name__, attrgetter(*names), lambda parts: kind(*parts))
+
+
+def _constant_form(constant: object) -> Form:
+    return Form(repr(constant), lambda _: (), lambda _: constant)
+
+
 def _text_form(kind: type, name: str = "") -> Form:
     return Form(name or kind.__name__, lambda value: [str(value)], lambda parts: kind(parts[0]))
 
@@ -111,6 +121,12 @@ def _parts_of_defaultdict(mapping: defaultdict[Any, Any]) -> list[Any]:
     raise InvalidValue("the factory of a defaultdict cannot be stored: return dict(value)")
 
 
+def _parts_of_sentinel(value: sentinel) -> list[str]:
+    if variable := variable_of(value):
+        return [value.__module__, variable]
+    raise InvalidValue("a local sentinel cannot be stored: assign it to a global variable")
+
+
 _TEXT_CLASSES: Final = (
     PosixPath, PurePosixPath,
     ipaddress.IPv4Address, ipaddress.IPv4Interface, ipaddress.IPv4Network,
@@ -119,11 +135,20 @@ _TEXT_CLASSES: Final = (
 
 _STANDARD_BY_CLASS: Final[Mapping[type, Form]] = {
     **{kind: _collection_form(kind) for kind in (list, tuple, set, frozenset)},
-    **{kind: _mapping_form(kind) for kind in (OrderedDict, Counter)},
+    **{kind: _mapping_form(kind) for kind in (OrderedDict, Counter, frozendict)},
+    **{kind: _attribute_form(kind, "start", "stop", "step") for kind in (range, slice)},
+    **{type(each): _constant_form(each) for each in (Ellipsis, NotImplemented)},
     **{kind: _text_form(kind) for kind in _TEXT_CLASSES},
     int: Form("int", lambda number: [hex(number)], lambda parts: int(parts[0], 16)),
+    complex: _attribute_form(complex, "real", "imag"),
+    sentinel: Form("sentinel", _parts_of_sentinel, lambda parts: sentinel_in(*parts)),
     Fraction: Form("Fraction", Fraction.as_integer_ratio, lambda parts: Fraction(*parts)),
     bytearray: Form("bytearray", lambda data: [bytes(data)], bytearray().join),
+    memoryview: Form(
+        "memoryview",
+        lambda view: [bytes(view) if view.readonly else bytearray(view), view.format],
+        lambda parts: memoryview(parts[0]).cast(parts[1]),
+    ),
     deque: Form("deque", lambda items: [list(items), items.maxlen], lambda parts: deque(*parts)),
     defaultdict: Form(
         "defaultdict",

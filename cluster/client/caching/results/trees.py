@@ -8,8 +8,8 @@ cached function, therefore reject the value instead of misreading it.
 `annotation` is the fingerprint of the function's return annotation, `names` lists each `Form` in
 the result, and `tree` is the result as msgpack bytes. In the tree, None, numbers, strings, bytes
 and dicts represent themselves. Every other object is a list: the index of its form in `names`,
-followed by its parts. A name only selects a form that the reader already has. Nothing is imported
-or looked up in a module.
+followed by its parts. A name only selects a form that the reader already has. Nothing is imported,
+and only sentinels are looked up in a module.
 
 Because this format is stored, a later release that changes a form must give it a new name.
 """
