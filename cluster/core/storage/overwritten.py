@@ -56,7 +56,7 @@ class Overwritten:
         self.marks: dict[int, int] = {}
         """The marks for the current period, which `RecordTable.apply_many` adds.
 
-        This is a dict because the garbage collector skips a dict of integers but would scan a set.
+        The two dicts are reused, because the garbage collector would visit new ones (see `table`).
         """
         self.highest: Stamp = _LOWEST
         """An upper bound on the stamps of all marked records."""
@@ -88,7 +88,8 @@ class Overwritten:
             self._period_ends = now + KEPT_S
             self.horizon = max(self.horizon, self._highest_before)
             self._highest_before = self._above_all(reading)
-            self._before, self.marks = self.marks, {}
+            self._before.clear()
+            self._before, self.marks = self.marks, self._before
 
     def begin_again(self, partitions: Iterable[int], reading: int) -> None:
         """Raise the horizon of replicas that gain their vote, or whose fellow owners change.

@@ -4,7 +4,7 @@ Records are bytes objects (see `record`). A 16-byte key with a 100-byte value th
 266 bytes, the garbage collector has nothing to follow, and a merge is one comparison. There are
 many small dicts rather than one large one, so a resize moves about a thousand entries instead of a
 million. The collector would still visit these dicts, so a process with a large table calls
-`gc.freeze` after building the empty table.
+`gc.freeze` after building the empty table. The table then keeps using the same dicts.
 
 **Expiry** needs no index. Readers detect expired records with `record.is_visible`, so the table
 only has to free their values. A sweep scans one partition, replaces expired records with markers
@@ -183,6 +183,7 @@ class RecordTable:
         "_partitions",
         "_rest_until_ms",
         "_shift",
+        "_spare_dicts",
         "_spared",
         "_sweep_at",
         "_sweep_next",
@@ -212,6 +213,8 @@ class RecordTable:
     def __init__(self, partitions: int = VIRTUAL_NODES_DEFAULT) -> None:  # noqa: PLR0915 - one line for each slot
         self._shift = partition_shift(partitions)
         self._partitions: list[dict[bytes, bytes]] = [{} for _ in range(partitions)]
+        self._spare_dicts: list[dict[bytes, bytes]] = [{} for _ in range(partitions)]
+        """Each partition's second dict, which takes over while a dropped one is being freed."""
         self.digests: Final = Digests(self._partitions, self._shift)
         """Digests of the held records, by partition."""
         self.removals: Final = [0] * partitions
@@ -547,7 +550,11 @@ class RecordTable:
         The memory is freed gradually by calls to `free_dropped`.
         """
         records = self._partitions[partition]
-        self._partitions[partition] = {}
+        if records:
+            spare, self._spare_dicts[partition] = self._spare_dicts[partition], records
+            self._partitions[partition] = (
+                {} if spare else spare
+            )  # the last drop may not be freed yet
         self._length -= len(records)
         self.dropped.add(records)
         self._spared[_DROPPED] += self._spared[partition]
