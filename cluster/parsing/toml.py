@@ -1,6 +1,7 @@
 """Parses TOML, and names its types for error messages."""
 
 import tomllib
+import unicodedata
 from typing import Any, Final
 
 from cluster.core.types import CoreError
@@ -28,5 +29,16 @@ def parse_toml(text: str) -> dict[str, Any]:
     """
     try:
         return tomllib.loads(text)
+    except tomllib.TOMLDecodeError as error:
+        raise TomlError(f"not valid TOML: {error}{_lookalike_at(error)}") from None
     except (ValueError, RecursionError) as error:
         raise TomlError(f"not valid TOML: {error}") from None
+
+
+def _lookalike_at(error: tomllib.TOMLDecodeError) -> str:
+    """Name the character at an error if it is invisible, or resembles TOML's punctuation."""
+    found = error.doc[error.pos : error.pos + 1]
+    if found.isalnum() or (found.isascii() and (found.isprintable() or found in "\t\n")):
+        return ""
+    name = unicodedata.name(found, "a control character").lower()
+    return f": found U+{ord(found):04X} ({name}); retype or remove it"
