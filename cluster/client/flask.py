@@ -41,7 +41,7 @@ TTL, which must not undo a `delete_memoized` in between."""
 _caches: Final[WeakSet["Cache"]] = WeakSet()
 
 Timeout = int | dt.timedelta | None
-"""Seconds until a value expires. None means the cache's default, and 0 means never."""
+"""Seconds until a value expires. None means the cache's default, and 0 or -1 means never."""
 
 
 class Cache(BaseCache):
@@ -49,7 +49,7 @@ class Cache(BaseCache):
 
     Args:
         nodes: node addresses, a cluster URL, or `cluster.local.shared(directory)`.
-        default_timeout: the default TTL in seconds, or 0 for no expiry.
+        default_timeout: the default TTL in seconds, or 0 or -1 for no expiry.
         key_prefix: prepended to every key. `clear` deletes only these keys.
         ignore_delete_many_errors: accepted for cachelib compatibility, and ignored.
         options: further arguments for `cluster.client.blocking.connect`, and a `serializer` instead
@@ -100,7 +100,8 @@ class Cache(BaseCache):
 
     def _ttl(self, timeout: Timeout) -> int | None:
         """Return the TTL in seconds, or None for no expiry."""
-        return (self.default_timeout if timeout is None else _seconds(timeout)) or None
+        seconds = self.default_timeout if timeout is None else _seconds(timeout)
+        return None if seconds in (0, -1) else seconds  # as in cachelib's Redis backend
 
     def get(self, key: str) -> Any:
         """Return the value of a key, or None."""

@@ -34,7 +34,8 @@ def test_a_time_to_live_is_the_same_with_every_release_of_cachelib(monkeypatch, 
     monkeypatch.setattr(BaseCache, "__init__", init)
     minute = dt.timedelta(minutes=1)
     cache = Cache(*NODES, default_timeout=minute)
-    assert [cache._ttl(given) for given in (None, 5, 0, minute)] == [60, 5, None, 60]
+    assert [cache._ttl(given) for given in (None, 5, 0, -1, minute)] == [60, 5, None, None, 60]
+    assert Cache(*NODES, default_timeout=-1)._ttl(None) is None
     assert cache._ttl(dt.timedelta(milliseconds=500)) == 1, "0 would be never"
 
 
