@@ -26,8 +26,8 @@ class Reason(enum.Enum):
     REPORTED = "reported by {sender}"
     ANSWERED = "it answered a probe in {took_ms} ms"
     REFUTED = "it refuted a suspicion (number {refutations} since its start)"
-    STARTED = "it has started (boot {boot})"
-    NO_FAREWELL = "its boot {old_boot} ended without announcing a shutdown"
+    STARTED = "it has a new boot id"
+    NO_FAREWELL = "its boot id has changed, and it had not announced a shutdown"
     PEERS_LATE = "{late} answered late or not at all"
     PEERS_PROMPT = "no majority of its {running} running peers is late any more"
     # Hints

@@ -137,6 +137,7 @@ ARGUMENTS: Final[Mapping[str, tuple[Parameter, ...]]] = {
     "config": (_whole("described", "1: a row for each option, with flag and help", 0, 1),),
     "drain": (_FORCE,),
     "hints_drained": (Parameter("node", "wait only for the hints for this peer"),),
+    "actor": (Parameter("name", "the actor, such as `hint_queue`", required=True),),
     "trace": (
         Parameter("chain", "the trace id of the request, in hexadecimal"),
         _whole("from_seq", "without `chain`: a page of all records from this one", 0, NUMBER_MAX),

@@ -21,6 +21,8 @@ NEEDS = {
     "acknowledge-loss": ALL_SCOPES,
     "cancel": ALL_SCOPES,
     "story": frozenset({Scope.ADMIN}),
+    "actors": frozenset({Scope.ADMIN}),
+    "actors n1 hint_queue": frozenset({Scope.ADMIN}),
 }
 """The scopes of commands that inspect or change the cluster. Data commands need those of
 requests.
@@ -46,6 +48,7 @@ async def test_a_command_needs_no_other_scopes(command):
             dict.fromkeys(("sync", "drain", "plan", "cancel", "story"), InvalidValue("no"))
         )
         topics["acknowledge_loss"] = InvalidValue("no")
+        topics["actors"] = topics["actor"] = InvalidValue("no")
         topics["status"]["boot"] = 5
     await world.run(*command.split())
     assert world.topics

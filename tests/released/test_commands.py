@@ -54,7 +54,7 @@ WITHOUT_A_NODE = ("status", "doctor")
 ON_THE_RING = ("plan join n4", "cancel", "plan join n4 --commit")
 DRAIN = "drain n1"
 WITHOUT_JSON = ("dev", "token")
-UNRELEASED = ("clear", "story", "replicas")
+UNRELEASED = ("actors", "clear", "fault", "story", "replicas")
 """Commands that no release has yet. Store their output with the release that brings them."""
 VARYING = ("stamp", "ttl", "ttl_s", "expires_at", "message")
 WATCH_S = 3

@@ -11,6 +11,7 @@ from actors._episodes import episode_of
 from actors._old_phrases import code_and_subject
 from actors.calls import as_old_record, gather
 from actors.tracing import TraceLog, write_ring
+from cluster.core.evidence import Reason
 from cluster.management.control.story import story_body, story_episodes
 from cluster.services.decisions import NodeProblem, record_decision, record_problem
 from cluster.services.vocabulary import VOCABULARY, Decision, ProblemCode
@@ -129,3 +130,50 @@ def test_a_stuck_actor_keeps_the_list_of_failed_calls_from_looking_complete(tmp_
     out, warnings = capsys.readouterr()
     assert out == "no failed call was recorded\n"
     assert "/n1/resp is stuck" in warnings
+
+
+def suspecting(node, *evidence):
+    trace = TraceLog(node, prefix=0, clock=lambda: 1.0, vocabulary=VOCABULARY)
+    for why in evidence:
+        record_decision(trace, f"/{node}/failure_detector", Decision.PEER_SUSPECT, ["n3"], why=why)
+    return trace
+
+
+def test_a_shared_line_has_the_evidence_of_each_node_and_says_where_it_applies():
+    accused = Reason.ACCUSED.given(accusers=("n1",))
+    bodies = [
+        story_body(suspecting("n1", Reason.PROBE_FAILED.given(timeout_ms=500, helpers=("n2",)))),
+        story_body(suspecting("n2", accused)),
+        story_body(suspecting("n4", accused)),
+        story_body(suspecting("n5", None)),
+    ]
+    del bodies[-1]["evidence"]  # as from release 0.10.0
+    episodes = [each for body in bodies for each in story_episodes(body)]
+    (line,) = gather(episodes, VOCABULARY, 10).episodes
+    assert line.nodes == ["n1", "n2", "n4", "n5"]
+    assert line.why == (
+        "no answer to a direct probe in 500 ms, nor through n2 (at n1); "
+        "n1 could not reach it, and it has not refuted that (at n2,n4)"
+    )
+    first, *others = line.as_row()["evidence"]
+    del first["text"]
+    fields = {"reason": "probe_failed", "timeout_ms": 500, "helpers": ["n2"]}
+    assert first == {"node": "n1", "peers": ["n3"]} | fields
+    assert [(x["node"], x["accusers"]) for x in others] == [("n2", ["n1"]), ("n4", ["n1"])]
+
+
+def test_the_episodes_have_no_field_that_the_last_release_refuses():
+    (episode,) = story_body(suspecting("n1", Reason.UNREACHABLE.given()))["episodes"]
+    assert " ".join(episode) == (
+        "since_s until_s nodes actor what peers amount kind detail times last_since_s origin code "
+        "subject"
+    )
+
+
+@pytest.mark.parametrize("evidence", ["7", '"text"', "[1]", '{"reason": "x"}'])
+def test_damaged_evidence_does_not_stop_the_reader(tmp_path, capsys, evidence):
+    trace = suspecting("n1")
+    trace.add("decision", "/n1/peers", "suspects", outcome=f'{{"evidence": {evidence}}}')
+    write_ring(trace, tmp_path / "n1")
+    row = shown(capsys, tmp_path / "n1", "--story")[0]
+    assert (row["kind"], row["evidence"]) == ("suspects", [])

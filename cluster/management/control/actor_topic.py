@@ -2,11 +2,11 @@
 
 from typing import Any, Final
 
-from actors import ActorSystem, AskError, NoSuchActor
+from actors import ActorSystem, AskError, AskTimeout, NoSuchActor
 from cluster.core.snapshot import Snapshot
 from cluster.errors import InvalidValue
 from cluster.gateway.arguments import Arguments
-from cluster.management.control.actor_health import ActorHealth, tree_body
+from cluster.management.control.actor_health import STUCK_S, ActorHealth, tree_body
 from cluster.parsing.converter import plain
 from cluster.services.messages.describe import Describe
 
@@ -33,6 +33,10 @@ async def actor_topic(
     if name in SUBSYSTEMS and not health.is_stuck(name):
         try:
             snapshot = await cell.ref.ask(Describe(), timeout_s=timeout_s * WAIT_SHARE)
+        except AskTimeout:
+            unanswered = (
+                f"{name} has not answered; it counts as stuck after {STUCK_S:g} s: ask again"
+            )
         except AskError as error:
             unanswered = str(error)
     runtime = tree_body(cell.introspect(children=False))

@@ -153,7 +153,10 @@ async def test_full_memory_is_the_reason_and_a_part_of_the_story(traces, direct)
         refused = sum(
             cluster[n].total("hypercache_dist_full_refusals_total") for n in cluster.names
         )
-        assert f"refuses writes, as its memory is full: {refused:.0f}\n" in traces.show("--story")
+        assert re.search(
+            f"refuses writes, as its memory is full: {refused:,.0f}[ ;].*records take",
+            traces.show("--story"),
+        )
 
 
 @virtual()
@@ -165,7 +168,10 @@ async def test_evictions_are_a_part_of_the_story(traces):
         evicted = sum(
             cluster[name].total("hypercache_dist_evicted_total") for name in cluster.names
         )
-        assert f"evicts records, as its memory is full: {evicted:.0f}\n" in traces.show("--story")
+        assert re.search(
+            f"evicts records, as its memory is full: {evicted:,.0f}[ ;].*records take",
+            traces.show("--story"),
+        )
 
 
 @virtual()
