@@ -6,7 +6,7 @@ failures shrink well.
 
 Faults favour writes and lock holders. A line becomes a less likely target with every visit
 and hit, or a polling loop would attract them all. Durations are aimed too: a pause often just
-outlasts a TTL that the worker has set, and replies are lost until the request times out.
+outlasts the TTL of a key in use, and replies are lost until the request times out.
 """
 
 import math
@@ -17,6 +17,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iter
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from contextvars import Context
 from functools import partial
+from operator import itemgetter
 from typing import Final
 
 import attrs
@@ -27,9 +28,8 @@ from chaos.runner.drawn_faults import DRAWS, Scene
 from chaos.search import redis_faults
 from chaos.search.systematic import FIRST, HEAD_START_S, HOLDS, OUTLAST, STALL, Steering, stall
 from chaos.search.ttls import Ttls
-from chaos.simulated.fast_forward import fast_forward
+from chaos.simulated.fast_forward import fast_forward, ttls_left_s
 from chaos.simulated.workers.calls import lose_call
-from chaos.simulated.workers.descriptions import key_text
 from chaos.simulated.workers.points import (
     AFTER_CALL,
     AFTER_REQUEST,
@@ -118,7 +118,7 @@ class RandomFaults:
         event_numbers: the events of the world that these faults have caused.
         is_used: whether the scenario has entered a block.
         blocks: the indexes of the points in each block that has ended.
-        ttls: those that clients have set in a block.
+        ttls: those that clients have set until the last block ended.
         outlasted_s: the longest TTL for which a pause was extended.
         steering: chooses the fault instead, in a run of the systematic phase.
     """
@@ -128,7 +128,7 @@ class RandomFaults:
         self.event_numbers: Final = set[int]()
         self.is_used = False
         self.blocks: Final = list[range]()
-        self.ttls: Final = Ttls()
+        self.ttls: Final = Ttls(partial(ttls_left_s, world))
         self.outlasted_s = 0.0
         aimed = [each for each in only or () if ":" in each]
         self.steering: Final = Steering(world, aimed[0]) if aimed else None
@@ -192,6 +192,8 @@ class RandomFaults:
         simulation.start_delay_s = partial(self._start_delay_s, kinds)
         self._left, self._ending, self._began_s = FAULTS_MAX, trio.Event(), self._world.now_s()
         start = len(simulation.points)
+        for client, point in simulation.points[self.blocks[-1].stop if self.blocks else 0 :]:
+            self.ttls.note(client, point)
         try:
             yield
             self.blocks.append(range(start, len(simulation.points)))
@@ -388,7 +390,7 @@ class RandomFaults:
         else:
             who, stop = client, world.pause(client).stop
         if kind == OUTLAST:
-            ttl_s = max([0.0, *self.ttls.short_s(client), *self.ttls.checked_s(client, point)])
+            ttl_s = max([0.0, *self.ttls.short_s(client)])
             seconds = max(PAUSE_S_MAX, ttl_s + min(ttl_s / 2, EXPIRED_S))
             self._run(self._end_pause, seconds, stop, client, number, rng)
             return f"{client} was paused for {seconds:.3g} s"
@@ -412,12 +414,10 @@ class RandomFaults:
         targets = self.ttls.long_s(client, self._living())
         is_possible = targets and self._may_extend and not self._ending.is_set()
         if is_possible and (self.steering or rng.random() < OUTLAST_SHARE):
-            key, ttl_s = rng.choice(targets)
+            key, ttl_s = max(targets, key=itemgetter(1)) if self.steering else rng.choice(targets)
             self._may_extend, self.outlasted_s = False, max(self.outlasted_s, ttl_s)
             fault, more_s = self.injected[number], ttl_s + EXPIRED_S
-            longer = (
-                f"{seconds + more_s:,.0f} s (past the TTL of {key_text(key)}; others oversleep)"
-            )
+            longer = f"{seconds + more_s:,.0f} s (past the TTL of {key}; others oversleep)"
             text = fault.text.replace(f"{seconds:.3g} s", longer, 1)
             self.injected[number] = attrs.evolve(fault, text=text)
             async with trio.open_nursery() as nursery:

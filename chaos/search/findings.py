@@ -10,11 +10,15 @@ import attrs
 from chaos.checkers.phrases import counted
 from chaos.history.result import Verdict
 from chaos.runner.minimize import RUNS_MAX, minimize
+from chaos.search.systematic import FIRST
 from chaos.search.timeline import conflicts
 from chaos.search.trials import SeedTrial, TrialResult
+from chaos.simulated.workers.process import POINTS_KEPT
 
 SHRINKING_S_MAX: Final = 3600.0
 """In virtual seconds that were not skipped, so that the result does not depend on the machine."""
+SHRINKING_VISITS_MAX: Final = 8000
+"""Of fault points, which take about a millisecond each in a task queue's worker."""
 LEFTOVER: Final = "state left by an earlier run (a global, a file, a database row or its id)"
 
 
@@ -26,11 +30,13 @@ class SearchFinding:
         result: the smallest run that fails.
         found_with: the number of random faults before shrinking.
         warning: why it may not replay; empty if it does.
+        is_minimal: False if shrinking has used up its budget.
     """
 
     result: TrialResult
     found_with: int
     warning: str = ""
+    is_minimal: bool = True
 
     @property
     def trial(self) -> SeedTrial:
@@ -42,16 +48,20 @@ class SearchFinding:
         """Return the finding after another run of its `trial`."""
         warning = self.warning or _difference(self.result, replay)
         result = replay if replay.failure == self.result.failure else self.result
-        return SearchFinding(result, self.found_with, warning)
+        return attrs.evolve(self, result=result, warning=warning)
 
     def lines(self) -> Iterator[str]:
         """Describe the remaining faults and conflicting calls, and warn if a replay differed."""
         if self.result.has_held:
             return
         faults, indent = self.result.faults, " " * 15
-        if self.found_with:
+        if any(each.kind == FIRST for each in faults):
+            yield "it fails without any fault"
+        elif self.found_with:
             shrunk = f" (shrunk from {self.found_with})" if len(faults) < self.found_with else ""
             yield f"it fails with {counted(len(faults), 'random fault')}{shrunk}"
+        if not self.is_minimal:
+            yield "shrinking has reached its limit, so some of them may be unnecessary"
         for each in faults:
             yield f"{each.at_s:9.3f} s  {each.text}"
             if each.source:
@@ -62,7 +72,11 @@ class SearchFinding:
                 yield f"{indent}{each.call} -> {each.result or 'unfinished'}"
         is_applications = self.result.run.verdict in (Verdict.FAILED, Verdict.NOT_LIVE)
         if is_applications and (rows := conflicts(self.result.points, faults)):
-            yield from ("conflicting calls, in order of completion", *rows)
+            is_redis = any(point.execution for _, point in self.result.points)
+            order = "execution at the server" if is_redis else "completion"
+            yield from (f"conflicting calls, in order of {order}", *rows)
+            if len(self.result.points) == POINTS_KEPT:
+                yield f"{indent}later calls are missing: a run keeps {POINTS_KEPT:,} fault points"
         if self.warning:
             yield f"warning: {self.warning}"
 
@@ -72,12 +86,21 @@ def is_repeatable(result: TrialResult) -> bool:
     return result.run.verdict is not Verdict.USAGE and not result.has_hung
 
 
+def first_notice(result: TrialResult) -> str:
+    """Describe a failure before `shrink`, which may take a while; empty if it will not run."""
+    if not (result.faults and is_repeatable(result)):
+        return ""
+    run = result.run
+    reason = run.error or "; ".join(each.text for each in run.violations)
+    return f"seed {run.seed} has failed, and is now replayed and shrunk:\n{reason.rstrip()}"
+
+
 def shrink(first: TrialResult, play: Callable[[SeedTrial], TrialResult]) -> SearchFinding:
     """Remove the faults that a failure does not need. The caller must then confirm the finding."""
     found = SearchFinding(first, len(first.faults))
     if not (first.faults and is_repeatable(first)):
         return found
-    seed, durations_s = first.run.seed, list[float]()
+    seed, durations_s, visits = first.run.seed, list[float](), 0
     replay = play(SeedTrial(seed, first.chosen))
     # A library's first use differs from later ones, so compare only replays if this one has failed.
     is_same = replay.failure == first.failure
@@ -85,10 +108,13 @@ def shrink(first: TrialResult, play: Callable[[SeedTrial], TrialResult]) -> Sear
 
     @cache
     def fails(ids: tuple[str, ...]) -> bool:
-        nonlocal found
-        if len(durations_s) >= RUNS_MAX or sum(durations_s) >= SHRINKING_S_MAX:
+        nonlocal found, visits
+        is_long = sum(durations_s) >= SHRINKING_S_MAX or visits >= SHRINKING_VISITS_MAX
+        if is_long or len(durations_s) >= RUNS_MAX:
+            found = attrs.evolve(found, is_minimal=False)
             return False
         result = play(SeedTrial(seed, ids))
+        visits += len(result.points)
         durations_s.append(result.run.duration_s - result.run.counters.get("skipped_s", 0.0))
         if result.failure == first.failure:
             found = attrs.evolve(found, result=result)

@@ -56,6 +56,8 @@ WRAPPED_RANK: Final = -1
 REPEAT_RANK: Final = 2
 RUNS_PER_SEED: Final = 4
 """The default cap."""
+MERGED_VISITS_MAX: Final = 8000
+"""Merged targets are tried until the phase has visited this many points, in a few CPU seconds."""
 VISITS_MAX: Final = 2
 SITUATIONS_MAX: Final = 6
 """The limits for one worker's targets: per situation, and of situations per point."""
@@ -73,6 +75,9 @@ class FaultTarget(NamedTuple):
         site: identifies the fault point, whichever worker visits it.
         situation: the preceding result.
         rank: lower ones are tried first.
+        visit: its index in the points of the survey.
+        has_found: whether the call at that point has returned any data.
+        is_distinct: whether it needs a run of its own; see `merging`.
     """
 
     id: str
@@ -80,10 +85,13 @@ class FaultTarget(NamedTuple):
     site: int
     situation: str
     rank: int
+    visit: int
+    has_found: bool = False
+    is_distinct: bool = True
 
 
 class Coverage(NamedTuple):
-    """How many of the workers' fault points a fault has hit, and how many runs the cap has cut."""
+    """How many of the workers' fault points a fault has hit, and how many runs were left out."""
 
     covered: int = 0
     points: int = 0
@@ -125,9 +133,10 @@ class Steering:
         if situation in seen or len(seen) < SITUATIONS_MAX:
             self._news += situation not in seen
             seen[situation] += 1
+            visit = len(self._world.supervisor.simulation.points) - 1
             for kind, rank in _ranked(kinds, last, point) if seen[situation] <= VISITS_MAX else ():
                 fault_id = f"{kind}:{self.first}:{visit_id}"
-                self._targets.append(FaultTarget(fault_id, client, site, situation, rank))
+                self._targets.append(FaultTarget(fault_id, client, site, situation, rank, visit))
         return visit_id == self._visit_id
 
     def targets(self) -> tuple[FaultTarget, ...]:
@@ -178,12 +187,14 @@ class PhaseSchedule:
 
     Args:
         runs_max: the cap, of which surveys take at most half.
+        tries_all: whether to try the merged targets even if the runs are long.
     """
 
-    def __init__(self, runs_max: int) -> None:
+    def __init__(self, runs_max: int, *, tries_all: bool) -> None:
         self._runs_max: Final = runs_max
+        self._tries_all: Final = tries_all
         self._targets: Final = dict[str, FaultTarget]()
-        self._runs = 0
+        self._runs = self._visits = 0
         self._covered: Final = set[tuple[str, int]]()
         self._untried = 0
 
@@ -194,13 +205,17 @@ class PhaseSchedule:
         workers = dict.fromkeys(each.client for each in self._targets.values())
         for worker in [*workers][: self._runs_max // 2] if len(workers) > 1 else ():
             yield (f"{FIRST}:{worker}",)
-        ordered, left = _in_order(self._targets.values()), self._runs_max - self._runs
-        self._untried = len(ordered[left:])
-        yield from ((each.id,) for each in ordered[:left])
+        ordered = _in_order(self._targets.values())
+        self._untried = len(ordered)
+        for target in ordered[: self._runs_max - self._runs]:
+            if target.is_distinct or self._tries_all or self._visits < MERGED_VISITS_MAX:
+                self._untried -= 1
+                yield (target.id,)
 
-    def learn(self, targets: Iterable[FaultTarget], struck: Iterable[str]) -> None:
+    def learn(self, targets: Iterable[FaultTarget], struck: Iterable[str], visits: int) -> None:
         """Note the targets that a survey has listed, or the fault that has struck."""
         self._runs += 1
+        self._visits += visits
         self._targets.update((each.id, each) for each in targets)
         hit = (self._targets[each] for each in struck if each in self._targets)
         self._covered.update((each.client, each.site) for each in hit)
@@ -234,8 +249,11 @@ def stall(world: SimulatedWorld, worker: str, point: Point) -> Callable[[], None
 
 
 def _in_order(targets: Iterable[FaultTarget]) -> list[FaultTarget]:
-    """Sort the targets. Other start orders only add the situations that a head start lacks."""
-    ranked, led = [], set[tuple[str, str, int, str]]()
+    """Sort the targets. Other start orders only add the situations that a head start lacks.
+
+    Of those with the same kind, point and outcome, only the first can be distinct, in any worker.
+    """
+    ranked, led, outcomes = [], set[tuple[str, str, int, str]](), set[tuple[str, int, bool]]()
     sites, situations = Counter[tuple[str, int]](), Counter[tuple[str, int, str]]()
 
     def order(target: FaultTarget) -> int:
@@ -249,10 +267,13 @@ def _in_order(targets: Iterable[FaultTarget]) -> list[FaultTarget]:
             if (key := (kind, each.client, each.site, each.situation)) not in known:
                 led.add(key)
                 site, situation = (kind, each.site), (kind, each.site, each.situation)
-                ranked.append((each.rank + sites[site] + REPEAT_RANK * situations[situation], each))
+                rank = each.rank + sites[site] + REPEAT_RANK * situations[situation]
+                is_distinct = each.is_distinct and (*site, each.has_found) not in outcomes
+                ranked.append(each._replace(rank=rank, is_distinct=is_distinct))
+                outcomes.add((*site, each.has_found))
                 sites[site] += 1
                 situations[situation] += 1
-    return [target for _, target in sorted(ranked, key=lambda each: each[0])]
+    return sorted(ranked, key=lambda each: (not each.is_distinct, each.rank))
 
 
 def _ranked(kinds: Iterable[str], last: Point | None, point: Point) -> Iterator[tuple[str, int]]:

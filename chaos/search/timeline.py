@@ -5,6 +5,7 @@ and routine calls such as heartbeats give way to the others. Of those, the repor
 to a fault, a call without a reply, a write that two workers have both tried, or the end of the run.
 """
 
+import math
 import re
 from bisect import bisect
 from collections import Counter, defaultdict
@@ -35,6 +36,15 @@ class _Row:
     is_routine: bool = False
     count: int = 1
     until_s: float = 0.0
+    variants: set[tuple[str, int]] = attrs.field(factory=set)
+    """The text and the checksum of each call that it stands for."""
+
+    def repetitions(self) -> str:
+        if self.count == 1:
+            return ""
+        is_same = len(self.variants) == 1
+        times = f"{self.count} times" if is_same else f"and {self.count - 1} similar"
+        return f"  {times} until {self.until_s:.3f} s"
 
 
 def conflicts(points: Sequence[Visit], faults: Sequence[InjectedFault]) -> list[str]:
@@ -58,10 +68,12 @@ def conflicts(points: Sequence[Visit], faults: Sequence[InjectedFault]) -> list[
         call = pattern if is_poll else (client, point.call, point.result, point.place)
         if (is_poll or is_routine) and (row := shown.get((call, state(point)))) is not None:
             row.count, row.until_s = row.count + 1, point.at_s
+            row.variants.add((point.call, point.content))
             continue
         via = f" via {point.library}" if point.library not in ("", point.place) else ""
         text = f"{client}  {point.call} -> {point.result}  ({point.place}{via})"
         rows.append(row := _Row(point.at_s, text, _is_unanswered(point), is_routine))
+        row.variants.add((point.call, point.content))
         earlier, writer = writes.get(point.call, (row, client))
         if writer != client and is_empty(point.result) and not is_routine:
             row.is_anchor = earlier.is_anchor = True
@@ -73,7 +85,10 @@ def conflicts(points: Sequence[Visit], faults: Sequence[InjectedFault]) -> list[
 
 
 def _ended(points: Sequence[Visit]) -> list[Visit]:
-    """Return the calls with their results. One without a reply stays where it began."""
+    """Return the calls with their results, at the times at which Redis has executed them.
+
+    Other calls count as executed when they end. One without a reply stays where it began.
+    """
     waiting = defaultdict[tuple[str, str], list[int]](list)
     for index, (client, point) in enumerate(points):
         if point.call and not point.result:
@@ -81,11 +96,18 @@ def _ended(points: Sequence[Visit]) -> list[Visit]:
         elif waiting[client, point.call]:
             waiting[client, point.call].pop()
     unanswered = {index for indexes in waiting.values() for index in indexes}
-    return [
-        (client, point if point.result else attrs.evolve(point, result=NO_REPLY))
+    calls = [
+        (client, attrs.evolve(point, result=point.result or NO_REPLY, at_s=_executed(point)[0]))
         for index, (client, point) in enumerate(points)
         if point.result or index in unanswered
     ]
+    return sorted(calls, key=lambda call: _executed(call[1]))
+
+
+def _executed(point: Point) -> tuple[float, float]:
+    if point.execution is None or point.execution.at_s is None:
+        return point.at_s, math.inf
+    return point.execution.at_s, point.execution.number
 
 
 def _relevant(calls: Sequence[Visit], faults: Sequence[InjectedFault]) -> Iterator[Visit]:
@@ -167,10 +189,9 @@ def _with_faults(rows: list[_Row], faults: Sequence[InjectedFault]) -> list[str]
     lines, last = [], -1
     for index in sorted(sorted(range(len(rows)), key=rank)[:ROWS_SHOWN]):
         if index > last + 1:
-            lines.append(f"{'':13}... {index - last - 1} more")
+            lines.append(f"{'':13}... {sum(e.count for e in rows[last + 1 : index])} more")
         row, last = rows[index], index
-        times = f"  {row.count} times until {row.until_s:.3f} s" if row.count > 1 else ""
-        lines.append(f"{row.at_s:9.3f} s  {row.text}{times}")
+        lines.append(f"{row.at_s:9.3f} s  {row.text}{row.repetitions()}")
     if last < len(rows) - 1:
-        lines.append(f"{'':13}... {len(rows) - last - 1} more")
+        lines.append(f"{'':13}... {sum(e.count for e in rows[last + 1 :])} more")
     return lines

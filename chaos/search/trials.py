@@ -13,6 +13,7 @@ from chaos.runner.command import rejected_if_untested
 from chaos.runner.scenario import Scenario, run_simulated
 from chaos.search.doubts import doubts_of_run, objection
 from chaos.search.faults import InjectedFault, RandomFaults
+from chaos.search.merging import classified
 from chaos.search.observer import Observer
 from chaos.search.systematic import FaultTarget, PhaseSchedule
 from chaos.search.tally import Tally
@@ -146,23 +147,24 @@ def play_trial(
     tally = observer.tally(run, error)
     result = TrialResult(run, faults, points, _origin(error), has_hung, tally, chosen=trial.faults)
     steering = random_faults.steering
-    return attrs.evolve(result, targets=steering.targets() if steering else ()), error
+    targets = tuple(classified(steering.targets(), points)) if steering else ()
+    return attrs.evolve(result, targets=targets), error
 
 
 def play_systematically(
-    seed: int, runs_max: int, play: Callable[[SeedTrial], TrialResult]
+    seed: int, runs_max: int, play: Callable[[SeedTrial], TrialResult], *, tries_all: bool = False
 ) -> tuple[TrialResult | None, Tally]:
     """Run the systematic phase, and return its failure, if any, and what it has tested.
 
     Without random faults, the first run is that of the seed, and the tally counts it as such.
     """
-    schedule, tally = PhaseSchedule(runs_max), Tally()
+    schedule, tally = PhaseSchedule(runs_max, tries_all=tries_all), Tally()
     for ids in schedule:
         if not (result := play(SeedTrial(seed, ids, is_systematic=True))).has_held:
             return result, tally
         if not (tally.has_random_faults or result.tally.has_random_faults):
             return None, result.tally
-        schedule.learn(result.targets, (each.id for each in result.faults))
+        schedule.learn(result.targets, (each.id for each in result.faults), len(result.points))
         tally += attrs.evolve(result.tally, seeds=0, systematic_runs=1)
     return None, attrs.evolve(tally, coverage=schedule.coverage())
 

@@ -47,7 +47,7 @@ async def fast_forward(world: "SimulatedWorld", seconds: float) -> None:
             now_s = world.now_s()
             far_s = now_s + threshold_s
             kept = {at_s for at_s in _deadlines_s() if at_s in kept or at_s > far_s}
-            expiries = (at_s for at_s in _expiries_s(world) if at_s > far_s)
+            expiries = (now_s + ttl_s for _, ttl_s in ttls_left_s(world) if ttl_s > threshold_s)
             skip_s = min([*ends_s, *kept, *expiries]) - LEAD_S - now_s
             if skip_s > 0:
                 _skip(world, skip_s)
@@ -65,11 +65,12 @@ async def _wait_until_idle(world: "SimulatedWorld") -> None:
         await trio.sleep(IDLE_POLL_S)
 
 
-def _expiries_s(world: "SimulatedWorld") -> Iterator[float]:
-    yield from expiries_s(world.cluster)
+def ttls_left_s(world: "SimulatedWorld") -> Iterator[tuple[bytes, float]]:
+    """Yield the keys of all nodes and servers with their remaining TTLs; negative means none."""
+    yield from ((key, at_s - world.now_s()) for key, at_s in expiries_s(world.cluster))
     for server in world.redis_servers.values():
         for database in server.databases.values():
-            yield from (world.now_s() + ms / 1000 for ms in database.ttls_ms().values())
+            yield from ((key, ms / 1000) for key, ms in database.ttls_ms().items())
 
 
 def _deadlines_s() -> Iterator[float]:

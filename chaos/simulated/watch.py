@@ -166,15 +166,16 @@ def holds_any(life: Life, keys: Sequence[str]) -> bool:
     return any(table.get(key) or table.retired_registers.of(key) for key in map(str.encode, keys))
 
 
-def expiries_s(cluster: SimulatedCluster) -> Iterator[float]:
-    """Yield the virtual time at which each replica of a value with a TTL expires."""
+def expiries_s(cluster: SimulatedCluster) -> Iterator[tuple[bytes, float]]:
+    """Yield the key of each replica of a value with a TTL, and the virtual time of its expiry."""
     for life in cluster.lives.values():
         if replicator := behaviour_of(life, "replicator", Replicator):
             table = replicator._table  # noqa: SLF001 - see the module
             start_s = life.node.wall_ms() / 1000 - cluster.clock.current_time()
             for partition in range(table.partitions):
-                values = filter(has_value, table.partition(partition).values())
-                yield from (ms / 1000 - start_s for ms in map(expiry_of, values) if ms)
+                for key, record in table.partition(partition).items():
+                    if has_value(record) and (ms := expiry_of(record)):
+                        yield key, ms / 1000 - start_s
 
 
 def is_idle(cluster: SimulatedCluster) -> bool:

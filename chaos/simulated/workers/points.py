@@ -48,6 +48,19 @@ IS_OWN_FILE: Final = dict[str, bool]()
 """What `is_own` has found. A trace function saves a call by looking here first."""
 
 
+@attrs.define
+class Execution:
+    """When a server has executed a request. The points before and after the request share it.
+
+    Attributes:
+        at_s: when the server has replied, or else received the request; None until then.
+        number: orders the requests of one instant.
+    """
+
+    at_s: float | None = None
+    number: int = 0
+
+
 @attrs.frozen
 class Point:
     """One visit of a fault point.
@@ -71,6 +84,7 @@ class Point:
         result: its outcome, once it has ended.
         caller: identifies the thread or task that makes the call.
         path: a checksum of all library lines that lead from the application to the call.
+        execution: only for a Redis command.
     """
 
     moment: str
@@ -91,6 +105,7 @@ class Point:
     result: str = attrs.field(default="", eq=False)
     caller: int = attrs.field(default=0, eq=False)
     path: int = attrs.field(default=0, eq=False)
+    execution: Execution | None = attrs.field(default=None, eq=False)
 
 
 def is_users(frame: FrameType) -> bool:

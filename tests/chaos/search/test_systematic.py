@@ -11,8 +11,10 @@ import pytest
 import redis
 import redis.asyncio
 
-from chaos.search.findings import shrink
-from chaos.search.trials import play_systematically
+import chaos.search.findings
+import chaos.search.systematic
+from chaos.search.findings import SearchFinding, shrink
+from chaos.search.trials import SeedTrial, play_systematically
 from tests.chaos.kit.applications import player
 from tests.chaos.search.test_pytest import run_pytest
 
@@ -99,6 +101,113 @@ def test_another_workers_key_expires_between_a_check_and_its_use():
             await world.run_worker(read)
 
     assert found(scenario).call == "GET token"
+
+
+SET_SECOND_KEY = "redis.call('set', KEYS[2], 1, 'ex', ARGV[1])"
+
+
+@pytest.mark.parametrize("is_scripted", [False, True])
+@pytest.mark.parametrize(
+    ("ttl_s", "max_ttl", "expires"),
+    [(30, None, True), (900, None, False), (900, 900, True), (900, 800, False), (30, 0, False)],
+)
+def test_a_pause_outlasts_the_ttl_of_any_used_key_up_to_max_ttl(
+    ttl_s, max_ttl, expires, is_scripted
+):
+    def count():
+        assert store.set("failures", 1, nx=True, ex=ttl_s) or store.get("failures")
+
+    async def scenario(world):
+        if is_scripted:
+            await world.run_worker(store.eval, SET_SECOND_KEY, 2, "other", "failures", ttl_s)
+        else:
+            await world.run_worker(store.set, "failures", 1, ttl_s)
+        async with world.random_faults("pause", max_ttl=max_ttl):
+            await world.run_worker(count)
+
+    assert found(scenario).id.startswith("outlast:") if expires else sweep(scenario)[0] is None
+
+
+def test_no_pause_outlasts_the_ttl_of_an_unused_key():
+    async def scenario(world):
+        await world.run_worker(store.set, "session", 1, 30)
+        async with world.random_faults("pause", max_ttl=3600):
+            await world.run_worker(store.incr, "n")
+        assert await world.run_worker(store.get, "session")
+
+    assert sweep(scenario)[0] is None
+
+
+def calls_in_report(scenario):
+    failure = player(scenario, nodes=0, redis=True)(SeedTrial(1))
+    lines = "\n".join(SearchFinding(failure, 0).lines())
+    return re.findall(r" s  c\d+  (\w+)", lines.partition("execution at the server")[2])
+
+
+def test_the_report_lists_a_call_before_the_pause_that_delayed_its_reply():
+    async def scenario(world):
+        await world.run_worker(store.rpush, "jobs", 0)
+        await world.run_worker(store.lpop, "jobs")
+        waiter = world.start_worker(store.blpop, "jobs")
+        await world.sleep(1)
+        pause = world.pause(waiter.name)
+        await world.run_worker(store.lpush, "jobs", 1)
+        await world.run_worker(store.llen, "jobs")
+        pause.stop()
+        assert not await waiter.wait()
+
+    assert calls_in_report(scenario) == ["RPUSH", "LPOP", "LPUSH", "BLPOP", "LLEN"]
+
+
+def test_the_report_lists_a_blocked_call_when_it_has_reached_the_server():
+    def wait():
+        store.ping()
+        time.sleep(1)
+        store.blpop("signal")
+
+    async def scenario(world):
+        waiter = world.start_worker(wait)
+        await world.sleep(0.5)
+        cut = world.isolate(waiter.name)
+        await world.sleep(1)
+        await world.run_worker(store.lpush, "signal", 1)
+        await world.run_worker(store.delete, "signal")
+        cut.stop()
+        await world.sleep(1)
+        raise AssertionError
+
+    assert calls_in_report(scenario) == ["LPUSH", "DEL", "BLPOP"]
+
+
+def test_shrinking_stops_at_its_budget_and_says_so(monkeypatch):
+    def work():
+        for number in range(10):
+            store.set(f"key{number}", 1)
+
+    async def scenario(world):
+        async with world.random_faults("pause"):
+            await world.run_workers(work)
+        assert world.now_s() < 3
+
+    play, trials = player(scenario, nodes=0, redis=True), []
+    first = play(SeedTrial(1))
+    assert shrink(first, play).is_minimal
+    monkeypatch.setattr(chaos.search.findings, "SHRINKING_VISITS_MAX", len(first.points))
+    finding = shrink(first, lambda trial: trials.append(trial) or play(trial))
+    assert (len(trials), finding.result.faults) == (2, first.faults)
+    assert "shrinking has reached its limit" in "".join(finding.lines())
+
+
+def test_long_runs_try_only_distinct_points_unless_all_are_requested(monkeypatch):
+    async def scenario(world):
+        async with world.random_faults("pause"):
+            await world.run_workers(store.incr, "n")
+
+    monkeypatch.setattr(chaos.search.systematic, "MERGED_VISITS_MAX", 0)
+    play = player(scenario, nodes=0, redis=True)
+    merged, whole = (play_systematically(1, 200, play, tries_all=e)[1] for e in (False, True))
+    assert (merged.systematic_runs, merged.coverage.untried) == (7, 8)
+    assert (whole.systematic_runs, whole.coverage.untried) == (15, 0)
 
 
 def test_a_crash_strikes_between_two_writes():

@@ -1,5 +1,7 @@
 """The report of a failure shows the calls that decided it."""
 
+import re
+
 import attrs
 
 from chaos.search.timeline import ROWS_SHOWN, conflicts
@@ -31,12 +33,26 @@ def polls(call, count=50):
 def test_polls_are_merged_until_a_write_changes_their_key():
     race = ["c3 ZADD jobs 1 a -> 1", "c1 ZRANGE jobs 0 51 -> [a]", "c1 ZREM jobs a -> 1"]
     assert report(*polls("ZRANGE jobs", 3), *race, *polls("ZRANGE jobs", 2)) == [
-        "c1 ZRANGE jobs 0 0.5 -> [] 3 times until 4.000 s",
-        "c2 ZRANGE jobs 0 0.5 -> [] 3 times until 5.000 s",
+        "c1 ZRANGE jobs 0 0.5 -> [] and 2 similar until 4.000 s",
+        "c2 ZRANGE jobs 0 0.5 -> [] and 2 similar until 5.000 s",
         *race,
-        "c1 ZRANGE jobs 0 0.5 -> [] 2 times until 11.000 s",
-        "c2 ZRANGE jobs 0 0.5 -> [] 2 times until 12.000 s",
+        "c1 ZRANGE jobs 0 0.5 -> [] and 1 similar until 11.000 s",
+        "c2 ZRANGE jobs 0 0.5 -> [] and 1 similar until 12.000 s",
     ]
+
+
+def test_only_identical_calls_are_counted_as_repetitions():
+    acks = [f"c1 EVALSHA queue ack {n} -> nil" for n in range(5)]
+    assert report("c2 SET queue 1 -> OK", *acks, *["c2 GET queue -> 1"] * 3)[1:] == [
+        "c1 EVALSHA queue ack 0 -> nil and 4 similar until 5.000 s",
+        "c2 GET queue -> 1 3 times until 8.000 s",
+    ]
+
+
+def test_the_rows_and_the_gaps_add_up_to_all_calls():
+    calls = [each for n in range(40) for each in (f"c1 SET k {n} -> OK", *[f"c2 GET k -> {n}"] * 3)]
+    counts = [re.search(r"(\d+) (more|times)", row) for row in report(*calls)]
+    assert sum(int(each[1]) if each else 1 for each in counts) == len(calls)
 
 
 def test_a_repeated_write_is_no_poll():

@@ -10,7 +10,7 @@ from typing import Any, Final
 import attrs
 
 from chaos.simulated.workers.descriptions import key_text, redis_text
-from chaos.simulated.workers.points import AFTER_REQUEST, SUBJECTS_MAX, Point
+from chaos.simulated.workers.points import AFTER_REQUEST, SUBJECTS_MAX, Execution, Point
 from cluster.redis.core.commands.answers import Problem, Push, encoded
 from cluster.redis.core.commands.table import COMMANDS, Trait, plan_of
 from cluster.redis.core.redis_errors import is_error_of_redis
@@ -96,6 +96,7 @@ class SentCommand:
         is_setup = self.name != "client" or b"".join(words[1:2]).lower() in _CLIENT_SETUP
         self.is_handshake: Final = Trait.GREETS in self.traits and is_setup
         self.sent_s = 0.0
+        self.execution: Final = Execution()
         self.is_queued = self.is_lost = False
         self.silence_s: float | None = None
         self.result = self.error = self.mistake = ""
@@ -117,6 +118,7 @@ class SentCommand:
             content=zlib.crc32(self.data),
             call=" ".join(shown) + (f" and {more} more" if more > 0 else ""),
             subjects=tuple(map(key_text, subjects[:SUBJECTS_MAX])),
+            execution=self.execution,
         )
         return self._point
 

@@ -76,6 +76,7 @@ class RedisServer:
         self.command: SentCommand | None = None
         self._addresses: Final = addresses
         self._ports: Final = count(1)
+        self._events: Final = count()
         self._proxied: Final = dict[str, ServerEnd]()
         """The open connections to nodes, by the address that their node sees."""
         self._servers: Final = simulation.world.redis_servers
@@ -105,6 +106,10 @@ class RedisServer:
     def new_address(self, client: str) -> str:
         """Return the address of a client's new connection."""
         return f"{client}:{next(self._ports)}"
+
+    def moment(self) -> tuple[float, int]:
+        """Return the fields of an `Execution` that happens now."""
+        return self.simulation.cluster.clock.current_time(), next(self._events)
 
     def accept(self, host: str, end: ServerEnd, on_open: Callable[[], None]) -> None:
         """Start to serve a connection, or close it."""
@@ -213,6 +218,8 @@ class RelayedConnection(RedisEndpoint):
         self._queued: Final = list[SentCommand]()
         """The commands of the open transaction."""
         self._replies: Final = bytearray()
+        self._replied = 0.0, 0
+        """When the server has sent the latest bytes."""
         self._probed: tuple[Any, bytes] | None = None
         """A script's reply, until that of its probe has arrived."""
         self._is_open = self._is_subscribed = self._is_in_transaction = False
@@ -275,6 +282,7 @@ class RelayedConnection(RedisEndpoint):
         for command in commands:
             self._loses_commands |= command.is_lost
             if not self._loses_commands:
+                command.execution.at_s, command.execution.number = self._server.moment()
                 self._end.feed(self._prepare(command))
         self._reset_after_loss()
 
@@ -298,7 +306,7 @@ class RelayedConnection(RedisEndpoint):
 
     def _reply(self, data: bytes) -> None:
         if not self.is_closed:
-            self._to_client.send(partial(self._relay_replies, data))
+            self._to_client.send(partial(self._relay_replies, data, self._server.moment()))
 
     def _hang_up(self) -> None:
         if not self.is_closed:
@@ -314,8 +322,9 @@ class RelayedConnection(RedisEndpoint):
         self.is_reset = True
         self._changed.unpark_all()
 
-    def _relay_replies(self, data: bytes) -> None:
+    def _relay_replies(self, data: bytes, moment: tuple[float, int]) -> None:
         self._replies.extend(data)
+        self._replied = moment
         for reply, reply_data in take_values(self._replies):
             if not (self._loses_replies or self.is_closed):
                 self.inbox.extend(self._take(reply, reply_data))
@@ -332,6 +341,7 @@ class RelayedConnection(RedisEndpoint):
             if reply[0] in _EVENTS[::3]:
                 self.answered.append(message := SentCommand([b"message", reply[-2]]))
                 message.answer(reply[-1])
+                message.execution.at_s, message.execution.number = self._replied
             return data
         command, ttl_ms = self._expected[0], None
         if self._probed is not None:
@@ -343,6 +353,7 @@ class RelayedConnection(RedisEndpoint):
         if type(ttl_ms) is int:
             command.ttl_s = max(ttl_ms, 0) / MS_PER_S
         for each in ended:
+            each.execution.at_s, each.execution.number = self._replied
             if RefusingState.OOM.value in each.mistake:  # a fault has caused it
                 each.mistake = ""
         if command.silence_s is not None:
