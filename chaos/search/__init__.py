@@ -9,6 +9,7 @@ findings       replays, shrinks and describes a failure
 timeline       lists the calls and steps of a failed run
 trials         runs one seed, or the systematic phase
 systematic     chooses one fault for each fault point
+merging        finds the fault points that are equivalent
 observer       notes what one run tests
 activity       derives facts from its calls, such as whether workers have raced
 swallowed      finds the errors that its workers have hidden

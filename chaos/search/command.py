@@ -35,7 +35,7 @@ from chaos.runner.command import (
 from chaos.runner.pool import Lost, Pool
 from chaos.runner.scenario import Scenario, load
 from chaos.search.doubts import checked_intended, doubts_of_search, objection
-from chaos.search.findings import SearchFinding, is_repeatable, shrink
+from chaos.search.findings import SearchFinding, first_notice, is_repeatable, shrink
 from chaos.search.systematic import FIRST_RUN, RUNS_PER_SEED
 from chaos.search.trials import (
     SeedTrial,
@@ -173,6 +173,8 @@ def _find(arguments: argparse.Namespace) -> SearchFinding:
     is_final = arguments.is_real or first.run.verdict is Verdict.INTERRUPTED
     if is_final or arguments.faults is not None or not is_repeatable(first):
         return SearchFinding(first, len(first.faults))
+    if not arguments.json:
+        sys.stderr.writelines(f"{harmless(line)}\n" for line in first_notice(first).splitlines())
     arguments.folder = first.run.trace_dir
     play, again = cache(partial(_play_alone, arguments)), SeedTrial(first.run.seed, first.chosen)
     if _jobs(arguments) > 1 and first.chosen is None and play(again).has_held:

@@ -91,8 +91,8 @@ def first_notice(result: TrialResult) -> str:
     if not (result.faults and is_repeatable(result)):
         return ""
     run = result.run
-    reason = run.error or "; ".join(each.text for each in run.violations)
-    return f"seed {run.seed} has failed, and is now replayed and shrunk:\n{reason.rstrip()}"
+    reason = run.error.partition("\nTraceback")[0] or "; ".join(each.text for each in run.violations)
+    return f"seed {run.seed} has failed, and is now replayed and shrunk:\n{reason}"
 
 
 def shrink(first: TrialResult, play: Callable[[SeedTrial], TrialResult]) -> SearchFinding:
