@@ -55,7 +55,7 @@ class SurveyedMember:
     def silence(self, error: str) -> str:
         """Describe a silent member: the error, and whether other nodes see it alive."""
         if self.state == ObservedState.LEFT:
-            return "shut down" if self.is_owner else "shut down; it has left the ring"
+            return "shut down" if self.is_owner else "has left, and owns nothing"
         return f"silent: {error}" + ("; other nodes see it alive" if self.state == ALIVE else "")
 
 

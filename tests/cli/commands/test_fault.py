@@ -194,7 +194,7 @@ async def test_status_names_each_fault_once():
 
 
 @pytest.mark.parametrize(
-    ("role", "state"), [("owner", "shut down"), ("coordinator", "shut down; it has left the ring")]
+    ("role", "state"), [("owner", "shut down"), ("coordinator", "has left, and owns nothing")]
 )
 async def test_status_does_not_call_a_node_silent_that_has_shut_down(role, state):
     world = three_nodes()

@@ -62,6 +62,9 @@ async def loss_and_partition(world):
         world.partition("n1", {"n2", "n3"})
         await world.sleep(2)
         world.heal()
+    assert await world.converged(timeout=SETTLE_S) < SETTLE_S
+    for key in world.history.keys():  # noqa: SIM118 - not a dict
+        assert len({await world.copy_of(node, key) for node in world.nodes}) == 1
     await world.settle(timeout=SETTLE_S, idle_s=1)
     world.check_all()
 
