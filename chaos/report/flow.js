@@ -48,7 +48,6 @@ function showMessagesOf(place, scroll = true) {
 }
 
 function showMessagesOfChain(operation) {
-  if (!flows.length) return;
   const own = flows.filter((flow) => flow.chains.includes(operation.chain));
   const ends = own.map((flow) => flow.at_s);
   const until = Math.max(operation.complete_s || operation.invoke_s, ...ends);

@@ -7,6 +7,7 @@ const VERDICTS = {
   "not live": ["bad", "The run did not end"],
   "crashed": ["bad", "The run ended with a HyperCache error"],
   "failed": ["bad", "An assertion of the scenario did not hold, or its code raised an error"],
+  "interrupted": ["warn", "The run was interrupted"],
   "usage": ["warn", "The scenario cannot be run as it is"],
 };
 

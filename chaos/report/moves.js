@@ -82,8 +82,8 @@ function drawDetails() {
   box.append(facts([...operationFacts(operation), ["named by", blame]]));
   if (!operation.chain) return;
   box.append(command(chainCommand(operation.chain)), tracesMissing() || "",
-    el("button", { type: "button", onclick: () => showMessagesOfChain(operation) },
-      "show the messages of this chain"));
+    flows.length ? el("button", { type: "button", onclick: () => showMessagesOfChain(operation) },
+      "show the messages of this chain") : "");
 }
 
 /** The operations of the picture as a list: most are too short for their order to be seen there. */

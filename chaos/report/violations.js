@@ -39,7 +39,7 @@ function violationCard(violation, place) {
     el("p", {}, violation.text),
     few.length ? miniature(violation, few, show) : "",
     el("p", {}, el("button", { type: "button", onclick: show }, "show on the timeline"), " ",
-      el("button", { type: "button", onclick: () => showMessagesOf(place) }, "show the messages")),
+      flows.length ? el("button", { type: "button", onclick: () => showMessagesOf(place) }, "show the messages") : ""),
     chainCommands(violation));
 }
 

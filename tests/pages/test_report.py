@@ -2,6 +2,8 @@
 
 import colorsys
 import re
+import subprocess
+import sys
 
 import attrs
 import pytest
@@ -115,6 +117,51 @@ def test_a_refused_write_has_failed(page):
     bars_with(page, "key", "text")
     assert page.locator(".big .operation.failed").count() == 1
     assert page.locator(".big .operation.unknown").count() == 0
+
+
+def test_a_refused_write_has_its_two_frames(page):
+    bars_with(page, "key", "text")
+    page.locator(".big .operation.failed").click(force=True)
+    page.get_by_role("button", name="show the messages of this chain").click()
+    assert page.locator("#sequence .frame-name").all_text_contents() == ["Atomic", "Refused"]
+
+
+RACE = """
+import time
+
+from cluster.client.blocking import connect
+
+def like():
+    with connect("cache:7946") as cache:
+        likes = cache.get("likes", 0)
+        time.sleep(0.1)
+        cache.set("likes", likes + 1)
+
+async def scenario(world):
+    await world.run_workers(like, count=2)
+    async with world.cache() as cache:
+        assert await cache.get("likes") == 2
+"""
+
+
+@pytest.fixture(scope="module")
+def failed_assertion(tmp_path_factory):
+    """The report of a lost update, and the output in the terminal."""
+    folder = tmp_path_factory.mktemp("race")
+    (folder / "race.py").write_text(RACE)
+    line = [sys.executable, "-m", "chaos", "run", "race.py", "--report", "race.html"]
+    done = subprocess.run(
+        [*line, "--trace", "traces"], cwd=folder, capture_output=True, text=True, check=False
+    )
+    return folder / "race.html", done.stdout
+
+
+def test_a_failed_assertion_has_the_conflicting_calls_of_the_terminal(page, failed_assertion):
+    report, output = failed_assertion
+    page.goto(report.as_uri())
+    lines = page.locator("#findings pre", has_text="conflicting calls").inner_text().splitlines()
+    assert sum("set 'likes' = 1" in line for line in lines) == 2
+    assert all(line in output for line in lines)
 
 
 COLOURS = """() => Object.fromEntries([
