@@ -90,7 +90,11 @@ ARGUMENTS: Final[Mapping[str, tuple[Parameter, ...]]] = {
     "status": (_PARTIAL,),
     "members": (_PARTIAL,),
     "stats": (_PARTIAL,),
-    "ring": _key("show the owners of this key"),
+    "ring": (
+        *_key("show the owners of this key"),
+        _whole("database", "the key's Redis database", 0, DATABASES[-1]),
+    ),
+    "cancel": (Parameter("epoch", "cancel only the change that has this epoch", "integer"),),
     "plan": _CHANGE,
     "change": (
         *_CHANGE,

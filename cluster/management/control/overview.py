@@ -15,6 +15,7 @@ import attrs
 import trio
 
 from cluster.client.control.answers import replicas_per_key
+from cluster.core.identity.identity import Scope
 from cluster.core.telemetry.history import (
     SAMPLES_MAX,
     STEP_S,
@@ -27,6 +28,7 @@ from cluster.core.telemetry.load import RECENT, load_of
 from cluster.errors import ClusterError, InvalidValue, Timeout
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.topics import Topic
+from cluster.management.active_faults import merged
 from cluster.management.control.forwarding import AnswerTopic, ask_member
 from cluster.management.control.member_health import health_of
 from cluster.management.diagnosis.actor_checks import problem_text
@@ -38,7 +40,7 @@ from cluster.management.diagnosis.answers import (
     holder_of_ordered,
 )
 from cluster.management.diagnosis.checks import diagnose
-from cluster.management.diagnosis.findings import Survey
+from cluster.management.diagnosis.findings import Check, Survey
 from cluster.management.diagnosis.host_checks import may_share_hosts
 from cluster.management.diagnosis.node_answers import NodeAnswers
 from cluster.management.diagnosis.ordered_checks import logs_of
@@ -60,8 +62,15 @@ EVENTS_MAX: Final = 20
 STATUS_FIELDS: Final = (
     *("ready", "reason", "safe_to_restart", "unsafe_reason", "keys", "memory_max"),
     *("memory_bytes", "warming", "uptime_s", "release", "ending", "disk", "actor_problems", "boot"),
+    "http",
 )
 """Fields of a member's status that its row has; None if a stalled actor hides one."""
+PAGES: Final[Mapping[str, str]] = {
+    **dict.fromkeys((Check.CHANGE, Check.MEMBERS, Check.QUORUMS, Check.ORDERED), "ring"),
+    **dict.fromkeys((Check.HEADROOM, "every node owns keys"), "ring"),
+    **dict.fromkeys((Check.CPU, Check.REFUSALS, Check.REQUESTS, Check.CLIENTS_WAIT), "requests"),
+}
+"""By check: the page of the console that shows more, or on which its advice can be followed."""
 
 
 @attrs.define
@@ -114,13 +123,14 @@ class Overview:
                 self._body = await self._gather(timeout_s)
                 interval_s: float = self._body["interval_s"]
                 self._fresh_until = self._node.environment.now() + interval_s / 2
+            body = self._body | {"is_admin": Scope.ADMIN in given.asker.scopes}
             if not given.has("history_of"):
-                return self._body
+                return body
             wanted = given.text("history_of")
             if wanted not in self._watched:
                 raise InvalidValue(f"overview: there is no member {wanted!r:.80}")
             samples = sorted(self._watched[wanted].samples.items())
-            return self._body | {"history": [shown(each, self._replicas) for _, each in samples]}
+            return body | {"history": [shown(each, self._replicas) for _, each in samples]}
 
     async def _gather(self, timeout_s: float) -> dict[str, Any]:
         """Ask all members for their reports, and return the body of `overview`."""
@@ -187,6 +197,8 @@ class Overview:
             "summary": summary,
             "nodes": rows,
             "ring": {name: each for name, each in ring.items() if name != "nodes"},
+            "faults": merged(each.body for each in survey.statuses),
+            "last_change": _last_change(rings.values()),
             "history": list(self._history.values()),
             "events": list(self._events),
         }
@@ -325,6 +337,12 @@ def _answers_to(reports: Sequence[Answer], topic: str) -> list[Answer]:
     return [attrs.evolve(each, body=each.body[topic]) for each in reports if each.body is not None]
 
 
+def _last_change(rings: Iterable[Mapping[str, Any]]) -> Any:
+    """The last ring change that has ended, preferably from the node that knows the reason."""
+    ended = filter(None, (each.get("last_change") for each in rings))
+    return max(ended, key=lambda each: (each["epoch"], each["reason"]), default=None)
+
+
 def survey_of(
     reports: Sequence[Answer],
     ordered: Answer | None,
@@ -341,10 +359,13 @@ def survey_of(
     return Survey((), statuses, members, rings, stats, ordered, samples, partitions, asker)
 
 
-def findings_of(survey: Survey) -> list[dict[str, str]]:
-    """The findings of all checks, the gravest first."""
-    fields = ("word", "headline", "check", "seen", "advice", "caused_by")
-    return [{name: getattr(each, name) for name in fields} for each in diagnose(survey)]
+def findings_of(survey: Survey) -> list[dict[str, Any]]:
+    """The findings of all checks, the gravest first, each with the console's `page` for it."""
+    fields = ("word", "headline", "check", "seen", "advice", "caused_by", "nodes")
+    return [
+        {name: getattr(each, name) for name in fields} | {"page": PAGES.get(each.check, "")}
+        for each in diagnose(survey)
+    ]
 
 
 def summary_of(rows: Sequence[Mapping[str, Any]], *, is_changing: bool) -> dict[str, Any]:

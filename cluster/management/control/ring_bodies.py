@@ -6,10 +6,14 @@ from typing import Any, Final
 from cattrs import Converter
 from cattrs.gen import make_dict_unstructure_fn, override
 
+from cluster.core.reserved_keys import DATABASES, register_key
 from cluster.core.ring.placement.assign import Table
 from cluster.core.ring.plan import NodeLoad, RingPlan, change_text
 from cluster.core.ring.ring import RingView
+from cluster.core.ring_keeper.change_driver import EndedChange
 from cluster.services.messages.ring_keeper import RingStatus
+
+ENDED_SHOWN_S: Final = 600.0
 
 _load_body: Final = make_dict_unstructure_fn(
     NodeLoad,
@@ -51,7 +55,7 @@ def partitions_body(status: RingStatus) -> dict[str, Any]:
     """The body of `partitions`: that of `ring`, and the owners of each partition.
 
     Owners are positions in `members`, the primary first. `target` has the owners after the change
-    that is under way, or is None.
+    that is under way, or is None. `ordered` has the partition of each ordered database.
     """
     view = status.view
     body = ring_body(status, None)
@@ -69,6 +73,7 @@ def partitions_body(status: RingStatus) -> dict[str, Any]:
         **body,
         "members": [{"id": name, "zone": zone} for name, zone in zones.items()],
         "owners": numbered(view.table),
+        "ordered": {str(each): view.partition_of(register_key(each)) for each in DATABASES},
         "target": None if view.target_table is None else numbered(view.target_table),
     }
 
@@ -122,6 +127,14 @@ def _change_body(view: RingView, status: RingStatus) -> dict[str, Any]:
             for each, to_go in left.items()
         ],
     }
+
+
+def ended_body(ended: EndedChange | None, now: float) -> dict[str, Any] | None:
+    """The outcome of the last change; None if none has ended in the last ten minutes."""
+    if ended is None or now - ended.at_s > ENDED_SHOWN_S:
+        return None
+    body = {"epoch": ended.ring.epoch, "text": change_text(ended.ring), "reason": ended.reason}
+    return body | {"cancelled": ended.is_cancelled, "age_s": int(now - ended.at_s)}
 
 
 def plan_body(plan: RingPlan, *, committed: bool) -> dict[str, Any]:

@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final
 
+from cluster.core.reserved_keys import DATABASES, register_key
 from cluster.core.ring.change_request import ChangeRefusedError, ChangeRequest, NotNowError
 from cluster.core.ring.plan import RingPlan, check_ready, planning, ring_spec_of
 from cluster.core.ring.ring import RingView
@@ -18,12 +19,19 @@ from cluster.gateway.arguments import Arguments
 from cluster.gateway.topics import Topic
 from cluster.management.control.forwarding import ask_member
 from cluster.management.control.node_reports import SLOW_ADVICE, reports_of
-from cluster.management.control.ring_bodies import partitions_body, plan_body, ring_body
+from cluster.management.control.ring_bodies import ended_body, partitions_body, plan_body, ring_body
+from cluster.redis.port.keyspace import prefix_of
 from cluster.services.asking import ask
 from cluster.services.background_work import run_in_slices
 from cluster.services.messages.peers import STATE_ALIVE, GetMembers
 from cluster.services.messages.replicator import GetRecovery
-from cluster.services.messages.ring_keeper import CancelChange, ChangeAnswer, ChangeRing, GetRing
+from cluster.services.messages.ring_keeper import (
+    CancelChange,
+    ChangeAnswer,
+    ChangeRing,
+    GetRing,
+    RingStatus,
+)
 from cluster.services.node_context import NodeContext
 
 AVAILABILITY_WAIT_S: Final = 2.0
@@ -54,8 +62,13 @@ class RingTopics:
     async def _ring(self, given: Arguments, timeout_s: float) -> Any:
         """How much each node owns. With `key`, also its partition and owners, the primary first."""
         key = given.key() if given.has("key", "key_b64") else None
+        database = given.whole("database", default=0, low=0, high=DATABASES[-1])
+        if database in DATABASES:  # all its keys have the same owners
+            key = register_key(database)
+        elif key is not None:
+            key = prefix_of(database) + key
         status = await ask(self._node.refs.ring_keeper, GetRing(), timeout_s)
-        return ring_body(status, key)
+        return ring_body(status, key) | self._last_change(status)
 
     async def _partitions(self, _: Arguments, timeout_s: float) -> Any:
         """Like `ring`, with the owners and the `availability` of every partition."""
@@ -64,7 +77,10 @@ class RingTopics:
         with suppress(Timeout):  # a stalled replicator must not hide the ring
             recovery = await ask(self._node.refs.replicator, GetRecovery(), limit_s)
             availability = [each.value for each in recovery.availability] or None
-        return partitions_body(status) | {"availability": availability}
+        return partitions_body(status) | {"availability": availability} | self._last_change(status)
+
+    def _last_change(self, status: RingStatus) -> dict[str, Any]:
+        return {"last_change": ended_body(status.ended, self._node.environment.now())}
 
     async def _plan(self, given: Arguments, timeout_s: float) -> Any:
         """The effects of a change: replicas that move, and the load of each node."""
@@ -94,12 +110,14 @@ class RingTopics:
 
     async def _cancel(self, given: Arguments, timeout_s: float) -> Any:
         """Cancel the ring change under way: all owners stay as they were."""
+        epoch = given.whole("epoch", default=0, low=0, high=EPOCH_MAX)
         view, _ = await self._current_ring(timeout_s)
         if not view.is_changing:
             raise InvalidValue("cancel: there is no ring change")
         if view.member(self._node.node_id) is None:
             return await self._forward(view, given, timeout_s)
-        answer = await ask(self._node.refs.ring_keeper, CancelChange(), timeout_s)
+        request = CancelChange(epoch, "an operator asked for it")
+        answer = await ask(self._node.refs.ring_keeper, request, timeout_s)
         return {"epoch": _check(answer).epoch, "cancelled": True}
 
     async def _current_ring(self, timeout_s: float) -> tuple[RingView, Sequence[str]]:

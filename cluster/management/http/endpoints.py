@@ -216,6 +216,7 @@ ENDPOINTS: Final = (
         "merkle",
     ),
     _question("/actors", "The actor tree with states, queues and timings.", "actors"),
+    _question("/actors/state", "One actor's mailbox and a snapshot of its state.", "actor"),
     _question("/actors/trace", "The in-memory trace records for one request.", "trace"),
     _question(
         "/actors/sequence",
@@ -329,6 +330,7 @@ ENDPOINTS: Final = (
         parameters=(
             _DATABASE,
             Parameter("search", "a key prefix or Redis pattern"),
+            Parameter("search_b64", "base64-encoded alternative to `search`", schema=BASE64),
             Parameter("cursor", "the cursor from the previous page"),
         ),
         failures=(400, 503),
@@ -343,7 +345,7 @@ ENDPOINTS: Final = (
     Endpoint(
         "/v1/browse/value",
         "For the console: a value in readable and editable forms.",
-        parameters=_IN_DATABASE,
+        parameters=(*_IN_DATABASE, Parameter("start", "the members to skip", "integer")),
         failures=(400, 404, 503),
     ),
     Endpoint(

@@ -151,6 +151,7 @@ async def test_no_ring():
             "phase": "none",
             "nodes": [],
             "change": None,
+            "last_change": None,
             "partition": None,
             "owners": [],
         }

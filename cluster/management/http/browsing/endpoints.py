@@ -21,6 +21,7 @@ from cluster.errors import ClusterError, InvalidKey, InvalidValue
 from cluster.gateway.access.access_control import Principal
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.bodies import error_body, stamp_text, text_or_b64
+from cluster.gateway.topics import NUMBER_MAX
 from cluster.management.control.api import ControlAccess
 from cluster.management.http.batch_endpoints import READ_BYTES_MAX, BatchEndpoints
 from cluster.management.http.browsing.databases import BrowsedDatabases
@@ -76,7 +77,7 @@ class BrowsingEndpoints:
     async def _keys(self, request: Request) -> Response:
         """Answer with a page of the keys of one database, or of all."""
         given = Arguments("keys", query_of(request), request.state.principal.identity)
-        given.allow("database", "search", "cursor")
+        given.allow("database", "search", "search_b64", "cursor")
         database = self._database(given) if given.has("database") else None
         return JSONResponse(await self._databases.page(database, given.raw("search"), given))
 
@@ -107,19 +108,21 @@ class BrowsingEndpoints:
     async def _value(self, request: Request) -> Response:
         """Answer with a value as people read it."""
         given = Arguments("value", query_of(request))
-        given.allow("database", "key", "key_b64")
+        given.allow("database", "key", "key_b64", "start")
+        start = given.whole("start", default=0, low=0, high=NUMBER_MAX)
         key = self._key(request, given, given.raw("key"))
         if (database := self._database(given)) in ORDERED:
-            piece = await self._ordered.beginning(database, given.raw("key"))
-            if piece is None:
+            found = await self._ordered.piece(database, given.raw("key"), start)
+            if found is None:
                 raise _absent()
-            fixed = {"is_ordered": True, "may_change": False}
+            piece, size = found
+            fixed = size | {"is_ordered": True, "may_change": False}
             return JSONResponse(self._piece_summary(piece) | content_of_piece(piece) | fixed)
         record = await self._record(key)
         return JSONResponse(
             {
                 **self._summary(key, record),
-                **content_of(record),
+                **content_of(record, start),
                 "stamp": stamp_text(rec.value_stamp_of(record)),
                 "written_ms": Stamp(rec.value_stamp_of(record)).wall_ms,
                 "stored_key": text_or_b64(key),

@@ -7,9 +7,8 @@ from cluster.core.identity.identity import Identity
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.gateway.bodies import text_or_b64
-from cluster.management.http.browsing.readable import SHOWN_BYTES_MAX, content_of
+from cluster.management.http.browsing.readable import SHOWN_BYTES_MAX, content_of, page_of
 from cluster.management.http.key_patterns import matching
-from cluster.redis.core.commands.packed import Collection, Hash, Set, SortedSet, body_of_collection
 from cluster.redis.core.ordered.inspecting import Query
 from cluster.redis.core.ordered.pieces import STREAM, STRING, KeyPiece
 from cluster.redis.core.ordered.snapshots import stored_bytes
@@ -45,17 +44,24 @@ class BrowsedOrdered:
         return [*map(text_or_b64, await matching(keys, glob))], after
 
     async def samples(
-        self, database: int, keys: Sequence[bytes], bytes_max: int, weight_max: int = SAMPLE_WEIGHT
+        self, database: int, keys: Sequence[bytes], bytes_max: int
     ) -> list[KeyPiece | None]:
         """Read the start of each key, until `bytes_max` is reached; None for an absent key."""
-        query = Query.FIRST_PIECES.command(keys, weight_max, bytes_max)
+        query = Query.FIRST_PIECES.command(keys, SAMPLE_WEIGHT, bytes_max)
         found = await self._reader.inspect(database, query, self._timeout_s) or [None] * len(keys)
         return [KeyPiece(*fields) if fields else None for fields in found]
 
-    async def beginning(self, database: int, key: bytes) -> KeyPiece | None:
-        """As much of a key as is shown; None if it is absent."""
-        (piece,) = await self.samples(database, [key], SHOWN_BYTES_MAX, SHOWN_BYTES_MAX)
-        return piece
+    async def piece(
+        self, database: int, key: bytes, start: int
+    ) -> tuple[KeyPiece, dict[str, Any]] | None:
+        """A page of a key's members, and the key's measured size; None if it is absent."""
+        query = Query.MEASURED_PIECE.command(key, SHOWN_BYTES_MAX, start)
+        match await self._reader.inspect(database, query, self._timeout_s):
+            case fields, [size, is_estimate]:
+                return KeyPiece(*fields), {"bytes": len(key) + size, "is_estimate": is_estimate}
+            case fields, None:
+                return KeyPiece(*fields), {}
+        return None
 
 
 def summary_of_piece(piece: KeyPiece) -> dict[str, Any]:
@@ -70,28 +76,17 @@ def summary_of_piece(piece: KeyPiece) -> dict[str, Any]:
 
 
 def content_of_piece(piece: KeyPiece) -> dict[str, Any]:
-    """Return the value of an ordered key for the console, in the form of `readable.content_of`."""
-    if piece.type_name == STREAM:
-        entries = [b" ".join(words) for _, *words in piece.members]
-        content = _content_of(body_of_collection(entries)) if entries else {"rows": []}
-        for row, (entry_id, *_) in zip(content["rows"], piece.members, strict=False):
-            row[0] = entry_id.decode()  # in place of its index in the list
-    elif piece.type_name == STRING:
-        content = _content_of(bytes((rec.BYTES,)) + piece.members[0][0])
-    else:
-        content = _content_of(body_of_collection(_collection_of(piece)))
-    return content | {"is_cut": content.get("is_cut") or not piece.is_whole, "source": None}
+    """Return the value of an ordered key for the console, in the form of `readable.content_of`.
 
-
-def _content_of(body: bytes) -> dict[str, Any]:
-    """Show the body of a record, for which it needs a stamp: one of zeros."""
-    return content_of(bytes(STAMP_BYTES) + body)
-
-
-def _collection_of(piece: KeyPiece) -> Collection:
-    if piece.type_name == "hash":
-        return Hash({field: value for field, value in piece.members})  # noqa: C416 - lists of two
-    if piece.type_name == "zset":
-        return SortedSet({name: float(score) for score, name in piece.members})
-    words = [word for (word,) in piece.members]
-    return Set(dict.fromkeys(words)) if piece.type_name == "set" else words
+    The row of a stream's entry has its id, followed by each field and its value.
+    """
+    rows = piece.members
+    if piece.type_name == STRING:
+        return content_of(bytes(STAMP_BYTES) + bytes((rec.BYTES,)) + rows[0][0]) | {"source": None}
+    if piece.type_name == "list":
+        rows = [(b"%d" % at, item) for at, (item,) in enumerate(rows, piece.at)]
+    elif piece.type_name == "zset":
+        rows = [(name, score) for score, name in rows]
+    elif piece.is_whole and piece.type_name != STREAM:  # else the order of pages would be confusing
+        rows = sorted(rows, key=tuple)
+    return page_of(rows, piece.at) | {"source": None}

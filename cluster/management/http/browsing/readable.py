@@ -9,6 +9,7 @@ import json
 import math
 import re
 from base64 import b64encode
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, Final
 
@@ -37,8 +38,8 @@ SHOWN_BYTES_MAX: Final = 100 * 1024
 """Of a larger value only the beginning is shown, and it cannot be edited."""
 BINARY_BYTES_MAX: Final = 4096
 ROWS_MAX: Final = 1000
-CELL_BYTES_MAX: Final = 1024
-"""Most that is shown of binary data, of the members of a collection, and of one member."""
+CELL_BYTES_MAX: Final = 1024 * 1024
+"""Most that is shown of binary data, of the members in a page, and of one member."""
 
 _TYPES: Final = {**TYPE_NAMES, SortedSet: "sorted set"}
 _FORMS: Final = {
@@ -61,17 +62,19 @@ def summary_of(key: bytes, record: bytes) -> dict[str, Any]:
     }
 
 
-def content_of(record: bytes) -> dict[str, Any]:
+def content_of(record: bytes, start: int = 0) -> dict[str, Any]:
     """A value as `rows`, `text` or `b64`, whether that `is_cut`, and its `source` for an edit.
 
-    `source` is None if the value cannot be edited.
+    `source` is None if the value cannot be edited. `rows` are a page of members from `start` on.
+    A text `is_structured` if it is complete JSON or msgpack, so that it may be indented.
     """
     value = rec.value_of(record)
     members = _collection(record)
     is_large = len(value) > SHOWN_BYTES_MAX
     source = None if is_large else _source(record, members)
     if members is not None:
-        return {**_rows(members), "source": source}
+        start = min(start, len(members) - 1)
+        return page_of(_rows(members)[start:], start) | {"source": source}
     if _encoding(record) != rec.MSGPACK:
         text = _beginning(value, is_text=_encoding(record) == rec.STR)
     elif is_large:
@@ -79,7 +82,8 @@ def content_of(record: bytes) -> dict[str, Any]:
     else:
         text = source or _as_python(record)
     if text is not None:
-        return {"text": text, "is_cut": is_large, "source": source}
+        is_structured = not is_large and (_encoding(record) == rec.MSGPACK or _is_json(text))
+        return {"text": text, "is_cut": is_large, "is_structured": is_structured, "source": source}
     shown = b64encode(value[:BINARY_BYTES_MAX]).decode()
     return {"b64": shown, "is_cut": len(value) > BINARY_BYTES_MAX, "source": None}
 
@@ -127,6 +131,12 @@ def _beginning(value: bytes, *, is_text: bool) -> str | None:
     return text if is_text or not _CONTROL.search(text) else None
 
 
+def _is_json(text: str) -> bool:
+    with suppress(ValueError, RecursionError):
+        return isinstance(json.loads(text), dict | list)
+    return False
+
+
 def _as_python(record: bytes) -> str | None:
     """A msgpack value as Python writes it, for those that JSON lacks; None if it is damaged."""
     try:
@@ -135,18 +145,20 @@ def _as_python(record: bytes) -> str | None:
         return None
 
 
-def _rows(members: Collection) -> dict[str, Any]:
-    """The first members of a collection, in the order in which Redis clients expect them."""
-    all_rows: list[tuple[bytes, ...]]
+def _rows(members: Collection) -> Sequence[Sequence[bytes]]:
+    """The members of a collection, in the order in which Redis clients expect them."""
     if isinstance(members, SortedSet):
         ranked = sorted((score, name) for name, score in members.items())
-        all_rows = [(name, repr(score).removesuffix(".0").encode()) for score, name in ranked]
-    elif isinstance(members, Hash):
-        all_rows = sorted(members.items())
-    elif isinstance(members, Set):
-        all_rows = [(name,) for name in sorted(members)]
-    else:
-        all_rows = [(b"%d" % at, item) for at, item in enumerate(members)]
+        return [(name, repr(score).removesuffix(".0").encode()) for score, name in ranked]
+    if isinstance(members, Hash):
+        return sorted(members.items())
+    if isinstance(members, Set):
+        return [(name,) for name in sorted(members)]
+    return [(b"%d" % at, item) for at, item in enumerate(members)]
+
+
+def page_of(all_rows: Sequence[Sequence[bytes]], start: int) -> dict[str, Any]:
+    """The `rows` that fit a page, and whether a member `is_cut`. The first is number `start`."""
     rows = list[Any]()
     room_bytes = SHOWN_BYTES_MAX
     is_cut = False
@@ -156,7 +168,7 @@ def _rows(members: Collection) -> dict[str, Any]:
         rows.append([_cell(each) for each in row])
         room_bytes -= sum(min(len(each), CELL_BYTES_MAX) for each in row)
         is_cut |= max(map(len, row)) > CELL_BYTES_MAX
-    return {"rows": rows, "is_cut": is_cut or len(rows) < len(all_rows)}
+    return {"rows": rows, "start": start, "is_cut": is_cut}
 
 
 def _cell(data: bytes) -> str | dict[str, str]:

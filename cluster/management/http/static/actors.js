@@ -13,7 +13,7 @@ const HISTORY_S = 60;
 const FULL = 0.5;
 
 /** For each actor: its title, its job, and the arrow that connects it to its neighbour. */
-const ACTORS = {
+export const ACTORS = {
   failure_detector: ["Failure detector", "Tracks which nodes are alive", "up", "members"],
   ring_keeper: ["Ring keeper", "Decides who owns each key", "right", "ring"],
   replicator: ["Replicator", "Holds the records, and serves reads and writes"],

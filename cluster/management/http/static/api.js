@@ -10,6 +10,9 @@ const OVERVIEW_TIMEOUT_MS = 10000; // until then, the page shows old figures as 
 let session = new window.AbortController();
 let onTokenChange = null;
 
+/** Unsaved edits by key. They outlive their page, but not the token. */
+export const drafts = new Map();
+
 /** A request failed: `status` is that of HTTP, 0 if there was no answer. */
 export class Refused extends Error {
   constructor(status, message) {
@@ -27,6 +30,7 @@ export function token() {
 export function keepToken(value, rejection = "") {
   if (value) sessionStorage.setItem(TOKEN, value);
   else sessionStorage.removeItem(TOKEN);
+  drafts.clear();
   session.abort();
   session = new window.AbortController();
   onTokenChange(rejection);

@@ -4,6 +4,7 @@ import { keepToken, overview, Refused, token, watchToken } from "./api.js";
 import { fill } from "./dom.js";
 import { clock, visible } from "./format.js";
 import { OverviewPage } from "./overview.js";
+import { otherConsoles } from "./parts.js";
 import { showSummary } from "./summary.js";
 
 const AGAIN_MS = 3000;
@@ -41,6 +42,7 @@ function route() {
   if (shown === location.hash || !(pages.has(name) || isComplete)) return;
   shown = location.hash;
   page?.close?.();
+  for (const each of document.querySelectorAll("dialog:not(#sign-in)")) each.close(); // it asks about the page that is left
   page = new (pages.get(name) ?? OverviewPage)(...rest);
   title = name === "request" ? "Request" : rest[0] ?? "";
   for (const link of document.querySelectorAll("nav a")) {
@@ -94,6 +96,7 @@ async function renew() {
     stale = error.status ? "No current data" : "No connection";
     fill(trouble, troubleText(error));
     trouble.hidden = false;
+    if (!error.status && latest) page?.lose?.(latest.node);
   } finally {
     summarize();
     clearTimeout(timer); // another call may have set it meanwhile
@@ -103,8 +106,8 @@ async function renew() {
 
 function troubleText(error) {
   if (!latest) return `${error.message} Retrying …`;
-  const what = error.status ? error.message : `Node ${latest.node}, which serves this console, does not answer. The console of any other node works, too.`;
-  return `${what} The figures below are from ${clock(latest.at_ms)}. Retrying …`;
+  const what = error.status ? error.message : `Node ${latest.node}, which serves this console, does not answer.`;
+  return [`${what} The figures below are from ${clock(latest.at_ms)}. Retrying … `, ...otherConsoles(latest)];
 }
 
 /** Discards everything that was loaded with the previous token. */

@@ -3,12 +3,8 @@
 import { element, fill } from "./dom.js";
 import { counted } from "./format.js";
 
-/** The pages that do the same as a command, so that advice can be followed without a terminal. */
-const PAGES = [
-  [/hypercache (?:plan|cancel)/, () => ["#/ring", "Plan or cancel in the console"]],
-  [/hypercache (?:top|slow-requests)/, () => ["#/requests", "View client activity"]],
-  [/hypercache drain (?!NODE)([\w.-]+)/, (id) => [`#/node/${id}`, "View this node"]],
-];
+const PAGES = { ring: "View or change the ring", requests: "View client activity" };
+const NODE_LINKS_MAX = 3;
 
 /** Groups the failed checks by root cause. They arrive sorted by severity, so a group's first one sets its `word`. */
 export function byCause(findings) {
@@ -65,16 +61,11 @@ class Card {
 }
 
 /** The evidence, and the advice with one line per step. */
-function describe({ seen, advice }) {
-  const steps = advice.split("; ").map((each) => element("span", { class: "advice-step" }, ...withCode(each), ...pageLinks(each)));
-  return [element("p", {}, ...withCode(seen)), element("p", { class: "advice" }, element("strong", {}, "What to do: "), ...steps)];
-}
-
-function pageLinks(step) {
-  return PAGES.filter(([command]) => command.test(step)).map(([command, page]) => {
-    const [href, label] = page(command.exec(step)[1]);
-    return element("a", { href }, label);
-  });
+function describe({ seen, advice, page, nodes }) {
+  const steps = advice.split("; ").map((each) => element("span", { class: "advice-step" }, ...withCode(each)));
+  const links = nodes.slice(0, NODE_LINKS_MAX).map((id) => element("a", { href: `#/node/${encodeURIComponent(id)}` }, `View ${id}`));
+  if (page) links.push(element("a", { href: `#/${page}` }, PAGES[page]));
+  return [element("p", {}, ...withCode(seen)), element("p", { class: "advice" }, element("strong", {}, "What to do: "), ...steps), element("p", { class: "links" }, ...links)];
 }
 
 /** Keeps node options, such as --node-id, on one line. */

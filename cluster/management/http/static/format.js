@@ -73,7 +73,8 @@ export function keyFrom(base64) {
   }
 }
 
-const FIRST_ORDERED = 16;
+export const FIRST_ORDERED = 16;
+export const DATABASES = 32;
 
 /** The number of a database; for an ordered one also the number that applications select. */
 export function databaseText(database) {
@@ -88,19 +89,31 @@ export function keyText(key) {
   const raw = atob(key.b64);
   return Array.from(raw, (each) => {
     const code = each.charCodeAt(0);
-    return code >= 0x20 && code < 0x7f && each !== "\\" ? each : escaped(each);
+    return code >= 0x20 && code < 0x7f && each !== "\\" ? each : `\\x${code.toString(16).padStart(2, "0")}`;
   }).join("");
 }
 
-const HIDDEN = /(?![ \n\t])[\p{Cc}\p{Cf}\p{Z}\p{Default_Ignorable_Code_Point}\u2800]/gu;
+const ESCAPE = /(\\x[\da-f]{2}|\\u[\da-f]{4}|\\u\{(?:10|[\da-f])?[\da-f]{1,4}\})/;
+
+/** The bytes of a key that is written as `keyText` shows it, one per character. */
+export function keyBytes(text) {
+  return text.split(ESCAPE).map((part, at) => {
+    const plain = at % 2 ? String.fromCodePoint(Number.parseInt(part.replace(/[^\da-f]/g, ""), 16)) : part;
+    return at % 2 && part[1] === "x" ? plain : atob(keyBase64(plain));
+  }).join("");
+}
+
+// The group matches what readers need intact: emoji, and joiners within Arabic and Indic words.
+const HIDDEN = /(\p{RGI_Emoji}|(?<=[\u0600-\u0dff])[\u200c\u200d](?=[\u0600-\u0dff]))|(?![ \n\t])[\p{Cc}\p{Cf}\p{Z}\p{Default_Ignorable_Code_Point}\u2800]/gv;
 
 /** Writes characters as escapes that are invisible, or change the direction of the text around them. */
 export function visible(text, also = /(?!)/g) {
-  return text.replace(HIDDEN, escaped).replace(also, escaped);
+  return text.replace(HIDDEN, (found, intact) => intact ?? escaped(found)).replace(also, escaped);
 }
 
+/** Only ASCII is written as \x, which in a binary key stands for one byte. */
 function escaped(character) {
   const code = character.codePointAt(0).toString(16);
   if (code.length > 4) return `\\u{${code}}`;
-  return code.length > 2 ? `\\u${code.padStart(4, "0")}` : `\\x${code.padStart(2, "0")}`;
+  return character > "\x7f" ? `\\u${code.padStart(4, "0")}` : `\\x${code.padStart(2, "0")}`;
 }

@@ -22,7 +22,7 @@ function sorted(items, textOf) {
   return items.sort((a, b) => (a.order < b.order ? -1 : 1));
 }
 
-function idOf({ database, key }) {
+export function idOf({ database, key }) {
   return `${database} ${keyBase64(key)}`;
 }
 

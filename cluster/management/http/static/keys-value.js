@@ -1,13 +1,14 @@
 // One key: its value as people read it, and the forms that edit it, set its expiry, and delete it.
 
-import { get, post } from "./api.js";
+import { drafts, get, post } from "./api.js";
 import { element, fill } from "./dom.js";
-import { bytes, counted, databaseText, keyBase64, keyText, span, visible } from "./format.js";
-import { secondsLeft, typeLabel } from "./keys-tree.js";
+import { bytes, counted, databaseText, keyBase64, keyText, number, span, visible } from "./format.js";
+import { idOf, secondsLeft, typeLabel } from "./keys-tree.js";
 import { confirmed, failedAction, field, staleText } from "./parts.js";
 
 const COLUMNS = { hash: ["Field", "Content"], list: ["Index", "Element"], set: ["Member"], "sorted set": ["Member", "Score"], stream: ["Id", "Fields and values"] };
 const UNITS = { seconds: 1, minutes: 60, hours: 3600, days: 86400 };
+const FOLDED_CHARS = 200; // a longer member is folded
 const DEPTH_MAX = 16; // deeper levels of JSON are not indented further
 
 export class KeyView {
@@ -24,12 +25,19 @@ export class KeyView {
   }
 
   show(chosen) {
-    Object.assign(this, { chosen, value: null, reading: null, isEditing: false, asked: null });
+    Object.assign(this, { chosen, value: null, reading: null, isEditing: false, asked: null, starts: [] });
     fill(this.head, chosen ? this.title() : []);
     fill(this.told, chosen ? "Loading …" : "Select a key to see its value.");
     fill(this.news, []);
     this.body.replaceChildren();
-    if (chosen) this.read();
+    if (!chosen) return;
+    const draft = drafts.get(idOf(chosen));
+    if (draft) {
+      this.value = draft.value;
+      this.edit(draft.text);
+      fill(this.told, "Your edit is not saved yet.");
+    }
+    this.read();
   }
 
   refresh() {
@@ -48,7 +56,7 @@ export class KeyView {
 
   async read(message = "", keepsValue = false) {
     const { chosen } = this;
-    const asked = get("/v1/browse/value", named(chosen));
+    const asked = get("/v1/browse/value", { ...named(chosen), start: this.starts.at(-1) });
     this.asked = asked;
     const { summary, error } = await asked.then((summary) => ({ summary }), (error) => (error.status === 404 ? { summary: null } : { error }));
     if (asked !== this.asked) return;
@@ -75,9 +83,26 @@ export class KeyView {
 
   showValue() {
     const { value } = this;
-    const hadFocus = this.body.contains(document.activeElement);
-    this.body.replaceChildren(...(value ? [this.actions(), content(value), ...limits(value), ...(value.is_ordered ? [] : [links(value.stored_key)])] : []));
-    if (hadFocus) this.body.querySelector("button")?.focus();
+    const focused = this.body.contains(document.activeElement) && document.activeElement;
+    this.body.replaceChildren(...(value ? [this.actions(), ...this.pager(), content(value), ...limits(value), links(value, this.chosen)] : []));
+    const buttons = [...this.body.querySelectorAll("button:enabled")];
+    if (focused) (buttons.find((each) => each.textContent === focused.textContent) ?? buttons[0])?.focus();
+  }
+
+  /** Pages differ in length, so `starts` keeps the way back. */
+  pager() {
+    const { rows, start, members } = this.value;
+    if (!rows || rows.length === members) return [];
+    const end = start + rows.length;
+    const turn = (starts) => Object.assign(this, { starts }).read();
+    const previous = Object.assign(button("Previous", () => turn(this.starts.slice(0, -1))), { disabled: !start });
+    const next = Object.assign(button("Next", () => turn([...this.starts, end])), { disabled: end >= members });
+    const from = element("input", { type: "number", min: 0, max: members - 1, required: true, value: start, "aria-label": "First index" });
+    const submit = (event) => {
+      event.preventDefault();
+      turn([...this.starts, from.value]);
+    };
+    return [element("form", { class: "actions pager", on: { submit } }, previous, next, "Index", from, `to ${number(end - 1)}`)];
   }
 
   actions() {
@@ -92,10 +117,12 @@ export class KeyView {
     );
   }
 
-  edit() {
-    const { type, source, stamp } = this.value;
-    const text = element("textarea", { spellcheck: "false", autocapitalize: "off", rows: 16 });
-    text.value = type === "string" ? source : indented(source).map(([each]) => each).join("");
+  edit(draft) {
+    const { value, chosen } = this;
+    const { type, source, stamp } = value;
+    const input = () => drafts.set(idOf(chosen), { value, text: text.value });
+    const text = element("textarea", { spellcheck: "false", autocapitalize: "off", rows: 16, on: { input } });
+    text.value = draft ?? (type === "string" ? source : indented(source).map(([each]) => each).join(""));
     const hint = element("p", { class: "quiet" }, "The type and expiry time are preserved.");
     this.ask([field(type === "string" ? "Text" : `The ${type} as JSON`, text), hint], () => ({ stamp, source: text.value }));
   }
@@ -126,6 +153,7 @@ export class KeyView {
   }
 
   cancel() {
+    drafts.delete(idOf(this.chosen));
     this.isEditing = false;
     this.showValue();
     this.read();
@@ -153,6 +181,7 @@ export class KeyView {
       this.told.scrollIntoView({ block: "nearest" });
       return error.status;
     }
+    drafts.delete(idOf(chosen));
     if (chosen !== this.chosen) return null;
     this.isEditing = false;
     await this.read(done);
@@ -213,7 +242,7 @@ function facts(reading, database) {
   const when = (ms) => new Date(ms).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "medium" });
   const texts = [
     ...(members === null ? [] : [counted(members, "member")]),
-    isEstimate ? `≈ ${bytes(size)} with its key, if all are like the first` : `${bytes(size)} with its key`,
+    isEstimate ? `≈ ${bytes(size)} with its key, judging by a sample` : `${bytes(size)} with its key`,
     ttl === null ? "never expires" : `${ttl > 0 ? `expires in ${span(ttl)},` : "expired"} at ${when(Date.now() + 1000 * ttl)}`,
     ...(written ? [`written ${when(written)}`] : []),
     ...(database ? [`database ${databaseText(database)}`] : []),
@@ -221,13 +250,13 @@ function facts(reading, database) {
   return element("p", { class: "key-facts" }, typeLabel(type), ...texts.map((each) => element("span", {}, each)));
 }
 
-function links(storedKey) {
-  const key = encodeURIComponent(keyBase64(storedKey));
+function links({ stored_key: storedKey }, { key, database }) {
+  const encoded = (name) => encodeURIComponent(keyBase64(name));
   return element(
     "p",
     { class: "links" },
-    element("a", { href: `#/ring/${key}` }, "Show its owners on the ring"),
-    element("a", { href: `#/request//${key}` }, "Follow a read of this key through all nodes"),
+    element("a", { href: `#/ring/${encoded(key)}/${database}` }, "Show its owners on the ring"),
+    storedKey && element("a", { href: `#/request//${encoded(storedKey)}` }, "Follow a read of this key through all nodes"),
   );
 }
 
@@ -236,7 +265,7 @@ function content(value) {
   if (value.rows) return element("div", { ...region, class: "collection" }, table(value));
   if (value.b64 !== undefined) return element("pre", { ...region, class: "hex" }, ...hexLines(atob(value.b64)));
   const shown = element("pre", region);
-  if (value.type === "msgpack" || isJson(value)) {
+  if (value.is_structured) {
     for (const [text, kind] of indented(value.text)) shown.append(kind ? element("span", { class: kind }, visible(text)) : visible(text));
   } else {
     shown.append(visible(value.text));
@@ -245,19 +274,26 @@ function content(value) {
 }
 
 /** What this page cannot do with a value. */
-function limits({ is_cut: isCut, source, may_change: mayChange, is_ordered: isOrdered }) {
+function limits({ rows, members, is_cut: isCut, source, may_change: mayChange, is_ordered: isOrdered }) {
   const note = (...parts) => element("p", { class: "quiet" }, ...parts);
   const readers = isOrdered ? ["Redis clients"] : ["Clients and ", element("code", {}, "hypercache get")];
   const cut = note("This is only a part of the value. ", ...readers, " read all of it.");
-  const fixed = note("It cannot be edited here: ", isCut ? "it is too large." : "a text field cannot hold it exactly.");
+  const fixed = note("It cannot be edited here: ", isCut || rows?.length < members ? "it is too large." : "a text field cannot hold it exactly.");
   return [isCut && cut, mayChange && source === null && fixed].filter(Boolean);
 }
 
 function table({ type, rows }) {
-  const text = (cell) => (typeof cell === "string" ? visible(cell) : keyText(cell));
+  const pairs = (words) => element("dl", {}, ...words.map((each, at) => element(at % 2 ? "dd" : "dt", {}, member(each))));
+  const cells = (row) => (type === "stream" ? [row[0], pairs(row.slice(1))] : row.map(member));
   const head = element("tr", {}, ...COLUMNS[type].map((each) => element("th", { scope: "col" }, each)));
-  const lines = rows.map((row) => element("tr", {}, ...row.map((cell) => element("td", { class: "key" }, text(cell)))));
+  const lines = rows.map((row) => element("tr", {}, ...cells(row).map((cell) => element("td", { class: "key" }, cell))));
   return element("table", { "data-type": type }, element("thead", {}, head), element("tbody", {}, ...lines));
+}
+
+function member(cell) {
+  const text = typeof cell === "string" ? visible(cell) : keyText(cell);
+  if (text.length <= FOLDED_CHARS) return text;
+  return element("details", { class: "member" }, element("summary", {}, element("span", {}, `${text.slice(0, FOLDED_CHARS)}…`)), text);
 }
 
 /** Bytes in hexadecimal and as ASCII, in groups of eight that fill the lines. */
@@ -266,15 +302,6 @@ function hexLines(raw) {
     const digits = Array.from(group, (each) => each.charCodeAt(0).toString(16).padStart(2, "0")).join(" ");
     return element("span", {}, `${digits.padEnd(23)}  `, element("span", { class: "quiet" }, group.replace(/[^ -~]/g, ".")));
   });
-}
-
-function isJson({ text, is_cut: isCut }) {
-  if (isCut) return /^\s*(\[\s*)*\{\s*"/.test(text);
-  try {
-    return typeof JSON.parse(text) === "object";
-  } catch {
-    return false;
-  }
 }
 
 const TOKEN = /b?"(?:[^"\\]|\\.)*"?|b?'(?:[^'\\]|\\.)*'?|\[\s*\]|\{\s*\}|[[\]{},:]|[^\s[\]{},:"']+/gs;

@@ -2,7 +2,7 @@
 
 import { get } from "./api.js";
 import { element, fill } from "./dom.js";
-import { clock, counted, databaseText, keyBase64, keyFrom, number } from "./format.js";
+import { clock, counted, databaseText, keyBase64, keyBytes, keyFrom, number } from "./format.js";
 import { KeyTree } from "./keys-tree.js";
 import { failure, KeyView, nameSilentOwners } from "./keys-value.js";
 import { field, staleText } from "./parts.js";
@@ -41,7 +41,8 @@ function isSameSearch(one, other) {
 
 /** A new walk through the keys. The node takes a text with wildcards as a pattern, so a prefix has them escaped. */
 function listingOf({ search, searched, pattern }) {
-  const sent = pattern || !/[*?[]/.test(search) ? search : `${search.replace(/[*?[\\]/g, "\\$&")}*`;
+  const raw = keyBytes(pattern ? search.replaceAll("\\x5c", "$&$&") : search);
+  const sent = pattern || !/[*?[]/.test(raw) ? raw : `${raw.replace(/[*?[\\]/g, "\\$&")}*`;
   return { search: sent, database: searched, cursor: "", count: 0, done: 0, pages: [], at: Date.now() };
 }
 
@@ -79,6 +80,7 @@ class KeyBrowser {
     this.tree.tick();
     if (place === before) {
       this.view.check();
+      if (this.listing.mayRecover) this.list(this.listing);
       return;
     }
     this.root.classList.toggle("has-key", Boolean(place.chosen));
@@ -118,11 +120,12 @@ class KeyBrowser {
     let drawnAt = -Infinity;
     this.listing = listing;
     this.more.hidden = true;
-    fill(this.trouble, []);
+    if (!listing.mayRecover) fill(this.trouble, []);
+    listing.mayRecover = false;
     if (!listing.count) fill(this.told, "Searching …");
     try {
       do {
-        const page = await get("/v1/browse/keys", { search, database, cursor: listing.cursor });
+        const page = await get("/v1/browse/keys", { search_b64: btoa(search), database, cursor: listing.cursor });
         if (listing !== this.listing || !this.root.isConnected) return;
         this.offer(page.databases);
         listing.pages.push(...Object.entries(page.keys));
@@ -135,8 +138,10 @@ class KeyBrowser {
         }
       } while (listing.cursor && listing.count < until);
       this.draw(listing);
+      fill(this.trouble, []);
     } catch (error) {
       if (listing !== this.listing) return;
+      listing.mayRecover = ![400, 403].includes(error.status);
       if (!isRefresh && listing.count) this.draw(listing);
       const what = listing.count ? "the rest of the keys" : "the keys";
       fill(this.trouble, isRefresh ? element("p", { class: "warning" }, staleText(error, this.shown.at)) : failure(error, `see ${what}`, this.silent));

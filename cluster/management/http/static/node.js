@@ -1,12 +1,13 @@
 // One member: its state and disk, its charts, clients, options and actors, and how to stop it.
 
+import { actorStates } from "./actor-state.js";
 import { ActorDiagram } from "./actors.js";
 import { get, post } from "./api.js";
 import { Charts } from "./chart.js";
 import { element, fill, meter, Table } from "./dom.js";
 import { bytes, number, percent, seconds, span, UNKNOWN, visible } from "./format.js";
 import { keyShare, LOAD, memoryOf, stateMark } from "./overview.js";
-import { confirmed, failedAction, Loader } from "./parts.js";
+import { confirmed, failedAction, Loader, otherConsoles } from "./parts.js";
 
 const AGAIN_MS = 5000;
 const SHARE = 100;
@@ -20,12 +21,13 @@ export class NodePage {
     this.told = element("p", { role: "status" });
     this.facts = element("section", { class: "facts", "aria-label": `Node ${id}` });
     this.diagram = new ActorDiagram(id);
+    this.states = actorStates(id);
     this.charts = new Charts();
     this.chartsLoader = new Loader(this.charts.root, async () => {
       this.charts.update(await get("/cluster/overview", { history_of: id }), this.row?.memory_max ?? 0);
     });
     const clients = new Table("Clients", CLIENT_COLUMNS, { key: (row) => row.address, empty: "No client is connected to this node." });
-    this.clients = new Loader(clients.root, async () => clients.update((await get("/dist/clients", { member: id })).clients));
+    this.clients = new Loader(clients.root, async () => clients.update((await get("/dist/clients", { member: id })).clients), "Clients");
     this.options = optionsLoader(id);
     const actors = new Table("Actors", ACTOR_COLUMNS, { key: (row) => row.path });
     this.actors = new Loader(actors.root, async () => actors.update(rows(await get("/actors", { member: id }))));
@@ -43,6 +45,7 @@ export class NodePage {
       element("div", { class: "page-head" }, element("h2", {}, id), this.state, this.drain),
       this.told,
       this.diagram.root,
+      this.states.root,
       this.facts,
       this.chartsLoader.root,
       this.live,
@@ -67,34 +70,58 @@ export class NodePage {
     const before = this.row;
     const row = body.nodes.find((each) => each.id === this.id);
     this.row = row;
-    if (!row?.boot || row.boot !== before?.boot) fill(this.told, ""); // that process has ended
-    this.drain.hidden = !row || Boolean(row.error);
-    this.live.hidden = this.diagram.root.hidden = this.drain.hidden && !row?.unanswered.length;
+    this.overview = body;
+    this.followStop(row, body.interval_s);
+    this.drain.hidden = !row || Boolean(row.error) || !body.is_admin;
+    this.live.hidden = this.diagram.root.hidden = this.states.root.hidden = !row || (Boolean(row.error) && !row.unanswered.length);
     this.chartsLoader.root.hidden = !row;
     fill(this.state, row ? stateMark(row) : "");
     fill(this.facts, row ? factsOf(row, body.nodes) : element("p", {}, "The cluster has no such member."));
     if (!row) return;
     this.diagram.update(body);
     if (!document.hidden) this.chartsLoader.load();
+    if (!document.hidden && !this.live.hidden) this.states.load();
     if (!this.live.hidden && (!row.boot || row.boot !== before?.boot)) this.options.load();
     if (!this.isRenewing) this.renew();
     this.isRenewing = true;
   }
 
+  /** Called when `node`, which serves the console, does not answer. */
+  lose(node) {
+    if (node !== this.id) return;
+    this.drain.hidden = true;
+    fill(this.state, stateMark({ health: { level: "bad", text: this.stop?.isAccepted ? "stopped" : "no answer" } }));
+    this.followStop(null);
+  }
+
+  /** Keeps the message about a stop true. An overview may have been gathered up to `intervalS` earlier. */
+  followStop(row, intervalS) {
+    const { boot, isAccepted, refusedAt } = this.stop ?? {};
+    if (isAccepted && !row?.boot) fill(this.told, `${this.id} has stopped.`);
+    if (!row?.boot || (row.boot === boot && !(row.safe_to_restart && Date.now() > refusedAt + 1000 * intervalS))) return;
+    this.stop = null;
+    fill(this.told, "");
+  }
+
   async askDrain() {
+    const own = this.id === this.overview.node ? [element("strong", {}, " It serves this console, which stops with it. "), ...otherConsoles(this.overview)] : [];
     const needed = this.row && !this.row.safe_to_restart ? this.row.unsafe_reason : "";
     const answer = await confirmed({
       title: `Stop ${this.id}?`,
-      text: "It finishes its requests, hands over its hints, and exits. Start it again on its machine.",
+      text: ["It finishes its requests, hands over its hints, and exits. Start it again on its machine.", ...own],
       warning: needed && `The cluster needs this node now: ${needed}. Some keys may become unavailable or be lost.`,
       accept: needed ? "Stop it anyway" : "Stop it",
     });
     if (!answer) return;
+    const stop = { boot: this.row?.boot };
+    this.stop = stop;
     fill(this.told, `${this.id} is being stopped …`);
     try {
       await post("/dist/drain", { member: this.id, force: Boolean(needed) });
+      stop.isAccepted = true;
       fill(this.told, `${this.id} is stopping.`);
     } catch (error) {
+      if (!error.mayHaveEffect) stop.refusedAt = Date.now();
       fill(this.told, failedAction(error, `${this.id} keeps running`));
     }
   }
@@ -155,7 +182,7 @@ function optionsLoader(member) {
     others.update(options.filter((each) => each.is_default));
     fill(summary, `${others.data.length} more have their default values`);
     more.hidden = !others.data.length;
-  });
+  }, "Options");
 }
 
 /** The value of an option, in the unit that its name has. */
@@ -212,6 +239,7 @@ const ACTOR_COLUMNS = [
 
 const CLIENT_COLUMNS = [
   { label: "Address", of: (row) => row.address },
+  { label: "Name", of: (row) => row.name || UNKNOWN },
   { label: "Identity", of: (row) => row.identity || "anonymous" },
   { label: "Protocol", of: (row) => row.protocol },
   { label: "Connected", number: true, of: (row) => span(row.connected_s) },

@@ -37,7 +37,8 @@ export class OverviewPage {
   update(body) {
     this.findings.update(body.findings);
     this.actors.update(body);
-    this.showChange(body.ring.change);
+    this.change.hidden = !body.ring.change && !body.last_change;
+    fill(this.change, changeState(body.ring.change, body.last_change));
     const rows = body.nodes.map((each) => ({ ...each, key_share: keyShare(each, body.nodes) }));
     const isInTrouble = ({ health }) => health.level !== "well" || Boolean(health.disk);
     this.members.update(rows.sort((a, b) => isInTrouble(b) - isInTrouble(a) || compare(a.id, b.id)));
@@ -56,12 +57,6 @@ export class OverviewPage {
 
   close() {
     this.actors.close();
-  }
-
-  showChange(change) {
-    this.change.hidden = !change;
-    if (!change) return;
-    fill(this.change, changeProgress(change));
   }
 }
 
@@ -99,8 +94,17 @@ export function keyShare(row, nodes) {
   return partitions ? row.copies / partitions : null;
 }
 
-/** A ring change as it moves. */
-export function changeProgress(change) {
+/** The ring change under way, or else the outcome of the last one. */
+export function changeState(change, ended) {
+  if (change || !ended) return change ? changeProgress(change) : [];
+  const { text, cancelled, reason, age_s: age } = ended;
+  return [
+    element("h2", { class: cancelled ? "state warn" : null }, `Ring change ${cancelled ? "cancelled" : "finished"}: ${text}`),
+    element("p", {}, `It ended ${age ? `${span(age)} ago` : "just now"}${reason && `, because ${reason}`}. ${cancelled ? "All keys have kept their owners." : ""}`),
+  ];
+}
+
+function changeProgress(change) {
   const done = change.moves - change.moves_to_go;
   const comparisons = change.to_go - change.moves_to_go;
   const rest = comparisons ? ` ${counted(comparisons, "other replica")} must still be compared.` : "";

@@ -3,15 +3,19 @@
 import { element, fill } from "./dom.js";
 import { clock } from "./format.js";
 
+const CONSOLES_MAX = 2;
+
 /** A part of a page with data of its own. If loading fails, it keeps its data and says how old that is. */
 export class Loader {
-  constructor(content, ask) {
+  /** `title` is shown while the content, which has its own, is not. */
+  constructor(content, ask, title = "") {
+    this.title = element("h2", { hidden: !title }, title);
     this.ask = ask;
     this.content = content;
     this.content.hidden = true;
     this.loadedAt = null;
     this.told = element("p", { class: "quiet", role: "status" }, "Loading …");
-    this.root = element("div", {}, this.told, this.content);
+    this.root = element("div", {}, this.title, this.told, this.content);
   }
 
   async load() {
@@ -28,6 +32,7 @@ export class Loader {
     }
     this.told.hidden = !failure;
     this.content.hidden = !this.loadedAt;
+    this.title.hidden = !this.content.hidden || !this.title.textContent;
     this.content.classList.toggle("stale", Boolean(failure));
   }
 }
@@ -52,7 +57,7 @@ export function confirmed({ title, text, warning = "", accept }) {
       "form",
       { method: "dialog" },
       element("h2", { id: "question" }, title),
-      element("p", {}, text),
+      fill(element("p"), text),
       warning ? element("p", { class: "warning" }, warning) : null,
       element(
         "menu",
@@ -70,6 +75,15 @@ export function confirmed({ title, text, warning = "", accept }) {
       resolve(dialog.returnValue === "yes");
     });
   });
+}
+
+/** A sentence that links to the consoles of a few other nodes, if any are running. */
+export function otherConsoles({ node, nodes }) {
+  const links = nodes.filter((each) => each.id !== node && each.http).slice(0, CONSOLES_MAX).map(({ id, http, address }) => {
+    const url = `${location.protocol}//${http.replace(/^(0\.0\.0\.0|\[::\])(?=:)/, address.replace(/:\d+$/, ""))}/`;
+    return element("a", { href: url, title: id }, url);
+  });
+  return links.flatMap((link, at) => [at ? " or " : "Continue at ", link]);
 }
 
 let fields = 0;

@@ -58,7 +58,7 @@ export class Part {
       this.table.update((await merge(found)).slice(0, ROWS));
       fill(this.table.empty, missing ? "Unknown: the answers are incomplete." : empty);
       fill(this.silent, [element("span", { class: "warning" }, missing), age]);
-    });
+    }, title);
     this.silent = element("p", { class: "quiet" });
     this.root = element("section", { class: "card", "aria-label": title }, this.loader.root, this.silent);
   }
@@ -156,7 +156,7 @@ function estimate(rate) {
 const KEY = { label: "Key", wide: true, of: (row) => keyLink(row.key) };
 
 const BUSIEST = [
-  { label: "Client", means: "An identity, or the address of clients without one.", wide: true, of: (row) => visible(row.id, /[\n\t]/g) },
+  { label: "Client", means: "An identity. Without one: the host, and the name from CLIENT SETNAME.", wide: true, of: (row) => visible(row.id, /[\n\t]/g) },
   { label: "Requests/s", means: "Its requests to all nodes, averaged over the last 10 to 20 s. On the direct path, a call is a request to each of several owners.", number: true, of: (row) => number(row.rate) },
   { label: "Main node", means: "The node that receives most of its requests.", of: (row) => row.node },
 ];
@@ -182,7 +182,7 @@ const SLOW = [
 ];
 
 /** The Redis database in the name of a key, and the rest of it in base64. */
-function placeOf(name) {
+export function placeOf(name) {
   const [, database = "", rest] = /^(?:redis-db([12]\d|3[01]|[1-9]):)?(.*)$/s.exec(atob(keyBase64(name)));
   return [Number(database), btoa(rest)];
 }

@@ -57,25 +57,32 @@ export class ChangeForm {
       this.weightField,
       element("button", { class: "first" }, "Show the plan"),
     );
-    this.form.addEventListener("change", () => this.reset());
+    this.form.addEventListener("input", () => this.reset());
     const heading = element("h2", {}, "Change the ring");
-    this.busy = element("p", { class: "quiet", hidden: true }, "The next change can begin when this one is complete.");
+    this.busy = element("p", { class: "quiet", hidden: true });
     const risks = this.risks.map((each) => each.root);
     this.root = element("section", { class: "ring-form" }, heading, this.form, this.told, this.busy, ...risks, this.plan);
   }
 
   /** `nodes` are the rows of the overview, with their share of the present ring. */
-  update(nodes, isChanging) {
+  update(nodes, ring, isAdmin) {
+    const isChanging = Boolean(ring.change);
+    this.ring = ring;
     if (isChanging && !this.form.hidden) this.withdraw();
     if (!isChanging && this.form.hidden && this.outcome.textContent === BEGUN) fill(this.outcome, "");
-    this.form.hidden = isChanging;
-    this.stop.hidden = this.busy.hidden = !isChanging;
-    const known = JSON.stringify(nodes.map((each) => [each.id, each.copies > 0, Boolean(each.error), each.weight]));
+    this.form.hidden = isChanging || !isAdmin;
+    this.stop.hidden = !isChanging || !isAdmin;
+    this.busy.hidden = !this.form.hidden;
+    fill(this.busy, isAdmin ? "The next change can begin when this one is complete." : "To change the ring, you need the scope admin.");
+    const known = JSON.stringify(nodes.map((each) => [each.id, each.copies > 0, each.health.level, Boolean(each.error), each.weight]));
     if (known === this.known) return;
     if (!this.known && !nodes.some((each) => !each.copies && !each.error)) this.kind.value = "weights"; // no node could join
     this.known = known;
     this.nodes = nodes;
     this.offer();
+    if (!this.planned) return;
+    if (JSON.stringify(this.wish()) === JSON.stringify(this.planned.wish)) this.form.requestSubmit(); // the plan or its refusal is out of date
+    else this.reset();
   }
 
   /** Offers the nodes for which the chosen change makes sense. */
@@ -97,10 +104,11 @@ export class ChangeForm {
     this.showWeight();
   }
 
-  /** Fills in the present weight of the chosen node. */
+  /** Fills in the present weight of the chosen node, unless the user has typed another for it. */
   showWeight() {
     const chosen = this.nodes.find((each) => each.id === this.node.value);
-    this.weight.value = chosen?.weight ?? 1;
+    if (chosen?.id !== this.weighed?.id || Number(this.weight.value) === this.weighed?.weight) this.weight.value = chosen?.weight ?? 1;
+    this.weighed = chosen;
   }
 
   /** Drops the plan that is shown or asked for: the form says something else by now. */
@@ -181,8 +189,9 @@ export class ChangeForm {
   }
 
   async cancel() {
-    const answer = await confirmed({ title: "Cancel this change?", text: "All keys keep their previous owners.", accept: "Cancel the change" });
-    if (answer) await this.order("/dist/cancel", {}, "Cancelled: the ring is as it was before the change.");
+    const { epoch, change } = this.ring;
+    const answer = await confirmed({ title: `Cancel this change: ${change.text}?`, text: "All keys keep their previous owners.", accept: "Cancel the change" });
+    if (answer) await this.order("/dist/cancel", { epoch }, "Cancelled: the ring is as it was before the change.");
   }
 
   async order(path, body, done) {

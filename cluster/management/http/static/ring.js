@@ -2,9 +2,10 @@
 
 import { get } from "./api.js";
 import { compare, element, explained, fill, meter, Table } from "./dom.js";
-import { bytes, databaseText, keyBase64, keyFrom, keyText, number, UNKNOWN } from "./format.js";
-import { changeProgress } from "./overview.js";
+import { bytes, DATABASES, databaseText, FIRST_ORDERED, keyBytes, keyFrom, keyText, number, UNKNOWN } from "./format.js";
+import { changeState } from "./overview.js";
 import { field, staleText } from "./parts.js";
+import { placeOf } from "./requests.js";
 import { ChangeForm } from "./ring-form.js";
 import { RingPicture } from "./ring-picture.js";
 
@@ -23,11 +24,14 @@ const TERMS = [
 
 const LOG_COLUMNS = [
   { label: "Database", of: (log) => databaseText(log.database) },
-  { label: "Leader", means: "The node that executes the database's commands.", of: (log) => log.leader || UNKNOWN },
-  { label: "Owners", means: "Each holds the whole database. Commits wait for those in sync, and the others follow.", wide: true, of: (log) => log.owner_states.map(ownerState) },
+  { label: "State", of: (log) => log.mark },
+  { label: "Leader", means: "The node that executes the database's commands.", of: (log) => (!log.silent.includes(log.leader) && log.leader) || UNKNOWN },
+  { label: "Owners", means: "Each holds the whole database. Commits wait for those in sync, and the others follow.", wide: true, of: (log) => log.owner_states.map((each) => (log.silent.includes(each.node) ? { ...each, text: "no answer", is_well: false } : each)).map(ownerState) },
   { label: "Commits", number: true, of: (log) => number(log.commits) },
   { label: "Memory", means: "On each owner.", number: true, of: (log) => bytes(log.row_bytes) },
 ];
+
+const AVAILABILITY = { full: ["available", ""], degraded: ["available, but an owner is missing", "warn"], unavailable: ["unavailable", "bad"] };
 
 function ownerState({ node, text, is_well: isWell }, at) {
   return element("span", {}, at ? ", " : "", `${node} `, element("span", { class: isWell ? "quiet" : "warning" }, `(${text})`));
@@ -35,22 +39,23 @@ function ownerState({ node, text, is_well: isWell }, at) {
 
 export class RingPage {
   /** `key` is a key in base64 whose owners are shown at first. */
-  constructor(key = "") {
-    this.key = key ? keyFrom(key) : "";
+  constructor(key = "", database = "0") {
     this.form = new ChangeForm(() => this.look());
     this.picture = new RingPicture();
     this.state = element("div", { class: "ring-state" });
     this.trouble = element("p", { class: "warning", role: "status" });
     this.progress = element("div");
-    this.change = element("section", { class: "change card", hidden: true, "aria-label": "The change under way" }, this.progress, this.form.stop);
+    this.change = element("section", { class: "change card", hidden: true, "aria-label": "Ring change" }, this.progress, this.form.stop);
     this.input = element("input", { type: "search", placeholder: "user:42", spellcheck: "false", autocomplete: "off", autocapitalize: "off", on: { input: () => this.typed() } });
-    this.input.value = keyText(this.key);
+    this.input.value = keyText(keyFrom(key));
+    const databases = Array.from({ length: DATABASES }, (_, at) => element("option", { value: at, selected: `${at}` === database }, databaseText(at)));
+    this.database = element("select", { on: { change: () => this.locate() } }, ...databases);
     this.owners = element("div", { class: "owners", role: "status" });
     this.table = new Table("Nodes", this.columns());
     const point = (event) => this.picture.point(event.target.closest("tr")?.querySelector("[data-node]")?.dataset.node);
     for (const name of ["pointerover", "focusin"]) this.table.root.addEventListener(name, point);
     for (const name of ["pointerleave", "focusout"]) this.table.root.addEventListener(name, () => this.picture.point());
-    const lookup = element("div", { class: "lookup" }, field("Find the owners of a key", this.input), this.owners);
+    const lookup = element("div", { class: "lookup" }, field("Find the owners of a key", this.input), field("Redis database", this.database), this.owners);
     this.shown = element("div", { class: "ring-parts", hidden: true }, this.picture.root, lookup, element("div", {}, this.table.root, explained("What these words mean", TERMS)));
     this.logs = new Table("Ordered databases", LOG_COLUMNS, { key: (log) => log.database });
     this.logs.root.className = "ring-logs";
@@ -73,10 +78,15 @@ export class RingPage {
   }
 
   update(overview) {
-    this.members = overview.nodes;
-    this.logs.root.hidden = !overview.logs?.length;
-    this.logs.update(overview.logs ?? []);
+    this.overview = overview;
     this.look();
+  }
+
+  /** Whether a key can be used. An ordered database also needs its rows, which the node has tried to read. */
+  availabilityMark(database, partition) {
+    const { error } = this.overview.databases.find((each) => each.database === database) ?? {};
+    const [text, level] = AVAILABILITY[error ? "unavailable" : this.availability[partition]] ?? ["availability unknown", "quiet"];
+    return element("span", { class: `state dot ${level}`, title: error }, text);
   }
 
   close() {
@@ -106,25 +116,31 @@ export class RingPage {
     if (this.isClosed) return;
     fill(this.trouble, ring.conflict ? `Nodes disagree about the ring: ${ring.conflict}` : "");
     this.show(ring);
-    if (!this.place) this.locate();
+    if (!this.place || this.place.error) this.locate();
     if (ring.change) this.timer = setTimeout(() => document.hidden || this.look(), CHANGING_MS);
   }
 
   show(ring) {
     const { layout } = this;
-    this.nodes = nodesOf(this.members, ring, layout);
+    const { nodes, logs, is_admin: isAdmin, last_change: reported } = this.overview;
+    const ended = ring.last_change?.epoch > (reported?.epoch ?? 0) ? ring.last_change : reported;
+    this.availability = ring.availability ?? [];
+    this.nodes = nodesOf(nodes, ring, layout);
     this.mostCopies = Math.max(...this.nodes.map((each) => each.copies));
     this.shown.hidden = this.form.root.hidden = !ring.digest;
-    this.change.hidden = !ring.change;
-    fill(this.progress, ring.change ? changeProgress(ring.change) : []);
+    this.change.hidden = !ring.change && !ended;
+    fill(this.progress, changeState(ring.change, ended));
     if (!ring.digest) {
       fill(this.state, element("h2", {}, "There is no ring yet."));
       return;
     }
     fill(this.state, summary(ring, this.nodes));
-    this.picture.draw(layout, this.nodes, ring.availability ?? [], ring.change);
+    this.picture.draw(layout, this.nodes, this.availability, ring.change);
     this.table.update(this.nodes);
-    this.form.update(this.nodes, Boolean(ring.change));
+    const silent = this.nodes.filter((each) => each.isDown).map((each) => each.id);
+    this.logs.root.hidden = !logs.length;
+    this.logs.update(logs.map((log) => ({ ...log, silent, mark: this.availabilityMark(log.database, layout.ordered[log.database]) })));
+    this.form.update(this.nodes, ring, isAdmin);
     this.showOwners();
   }
 
@@ -133,38 +149,46 @@ export class RingPage {
   }
 
   typed() {
-    this.key = this.input.value;
     clearTimeout(this.typing);
     this.typing = setTimeout(() => this.locate(), TYPING_MS);
   }
 
   /** Asks for the partition of the key. */
   async locate() {
-    const { key } = this;
-    const place = key ? await get("/cluster/ring", { key_b64: keyBase64(key) }).catch((error) => ({ error })) : {};
-    if (key !== this.key) return;
-    this.place = place;
+    const [named, key] = placeOf({ b64: btoa(keyBytes(this.input.value)) });
+    const database = named || Number(this.database.value);
+    const asked = key || database >= FIRST_ORDERED ? get("/cluster/ring", { key_b64: key, database }).catch((error) => ({ error })) : {};
+    this.asked = asked;
+    const place = await asked;
+    if (asked !== this.asked) return;
+    this.place = { ...place, database };
     this.showOwners();
   }
 
   showOwners() {
-    const { partition, error } = this.place ?? {};
+    const { partition, database, error } = this.place ?? {};
     const { members, owners, target } = this.layout;
     this.picture.mark(owners[partition] ? partition : null);
     if (!owners[partition]) {
-      fill(this.owners, element("p", { class: error ? "warning" : "quiet" }, error?.message ?? "In Redis database 1, the key a is redis-db1:a."));
+      fill(this.owners, element("p", { class: error ? "warning" : "quiet" }, error?.message ?? ""));
       return;
     }
-    const line = (text, row) => {
+    const log = this.overview.logs.find((each) => each.database === database);
+    const isOrdered = database >= FIRST_ORDERED;
+    const line = (text, row, ...more) => {
       const names = row.map((at, rank) => {
         const { id, zone, isDown } = this.node(members[at].id);
-        const notes = [rank ? "" : "primary", zone, isDown ? "no answer" : ""].filter(Boolean).join(", ");
+        const notes = [isOrdered ? id === log?.leader && !isDown && "leader" : !rank && "primary", zone, isDown ? "no answer" : ""].filter(Boolean).join(", ");
         return element("span", { class: "owner" }, this.picture.swatch({ id, isDown }), id, element("span", { class: isDown ? "warning" : "quiet" }, notes && ` ${notes}`));
       });
-      return element("p", {}, element("span", {}, text), ...names);
+      return element("p", {}, element("span", {}, text), ...names, ...more);
     };
     const moves = target && `${target[partition]}` !== `${owners[partition]}`;
-    fill(this.owners, [line(`Partition ${partition}:`, owners[partition]), ...(moves ? [line("After the change:", target[partition])] : [])]);
+    fill(this.owners, [
+      line(isOrdered ? "All its keys:" : `Partition ${partition}:`, owners[partition], this.availabilityMark(database, partition)),
+      moves && line("After the change:", target[partition]),
+      !isOrdered && this.overview.logs.length && element("p", { class: "quiet" }, "For a key of the ordered port, choose its database."),
+    ].filter(Boolean));
   }
 }
 

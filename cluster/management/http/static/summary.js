@@ -2,9 +2,10 @@
 
 import { element, fill } from "./dom.js";
 import { byCause } from "./findings.js";
-import { counted, number } from "./format.js";
+import { counted, number, span } from "./format.js";
 
 const line = document.getElementById("summary");
+const banner = document.getElementById("faults");
 const icon = document.querySelector("link[rel=icon]");
 
 /**
@@ -15,7 +16,7 @@ export function showSummary(body, { page, stale, hasFindings }) {
   const { level, verdict, headline = "" } = stale ? { level: "bad", verdict: stale } : healthOf(byCause(body?.findings ?? []));
   const facts = body && !stale ? factsOf(body) : [];
   const [first, ...rest] = stale ? [stale] : facts;
-  const title = [level === "bad" ? `⚠ ${first}` : first, headline, ...rest, page].filter(Boolean).join(" · ");
+  const title = [body?.faults.length && "Drill", level === "bad" ? `⚠ ${first}` : first, headline, ...rest, page].filter(Boolean).join(" · ");
   document.title = title ? `${title} – HyperCache` : "HyperCache";
   const picture = level === "bad" ? "/console/alert.svg" : "/console/icon.svg";
   if (icon.getAttribute("href") !== picture) icon.setAttribute("href", picture);
@@ -25,6 +26,18 @@ export function showSummary(body, { page, stale, hasFindings }) {
     element("strong", { class: "verdict" }, verdict),
     ...facts.map((each) => element("span", {}, each)),
     ...(headline && !hasFindings ? [element("a", { href: "#/" }, headline)] : []),
+  ]);
+  showFaults(body?.faults ?? []);
+  banner.classList.toggle("stale", Boolean(stale));
+}
+
+/** Says on every page that the trouble may be a drill. */
+function showFaults(faults) {
+  const items = faults.map(({ text, left_s: left }) => element("li", {}, `${text} (${left === null ? "until it is cleared" : `${span(left)} left`})`));
+  banner.hidden = !faults.length;
+  fill(banner, [
+    element("p", {}, element("strong", {}, `Drill: ${counted(faults.length, "injected fault")}. `), "To end it, run ", element("code", {}, "hypercache fault clear"), "."),
+    element("ul", {}, ...items),
   ]);
 }
 
@@ -36,14 +49,14 @@ function healthOf(findings) {
   return { level: problems ? "bad" : "warn", verdict: counts.filter(Boolean).join(", "), headline: findings[0].headline };
 }
 
-function factsOf({ summary, nodes, ring, databases }) {
+function factsOf({ summary, nodes, ring, databases, last_change: ended }) {
   const { keys, releases } = summary;
   return [
     `${summary.nodes_up} of ${counted(summary.nodes, "node")} up`,
     keys !== null && keysText(summary, databases),
     storageOf(nodes.filter((each) => each.copies && !each.error)),
     `${releases.length > 1 ? "releases" : "release"} ${releases.join(", ")}`,
-    ring.change && "ring change under way",
+    ring.change ? "ring change under way" : ended?.cancelled && "ring change cancelled",
   ].filter(Boolean);
 }
 

@@ -206,10 +206,19 @@ async def test_keys_of_ordered_databases_are_listed_and_shown_but_not_changed():
             return (await ask(f"/v1/browse/value?database=16&key={key}"))[1]
 
         queue = await value("queue")
-        assert (queue["members"], queue["is_cut"], queue["rows"][7]) == (999, True, ["7", "task-8"])
+        assert (queue["members"], queue["rows"][7]) == (999, ["7", "task-8"])
+        for key in ("queue", "job", "due", "log"):
+            page = await value(key)
+            rows = page["rows"]
+            while len(rows) < page["members"]:
+                rows += (await value(f"{key}&start={len(rows)}"))["rows"]
+            assert len({str(row) for row in rows}) == page["members"]
+            assert len((await value(f"{key}&start={len(rows) - 2}"))["rows"]) == 2
+        assert (await value("queue&start=5000"))["rows"] == [["998", "task-999"]]
+        assert (await value("due&start=1"))["rows"][0] == ["b", "0.1"]
         assert (await value("short"))["text"] == "1"
         assert (await value("due"))["rows"][:2] == [["a", "-inf"], ["b", "0.1"]]
-        assert (await value("log"))["rows"][9] == ["10-1", "n 10 m "]
+        assert (await value("log"))["rows"][9] == ["10-1", "n", "10", "m", ""]
         assert (await value("emptied"))["rows"] == []
         assert (await value("workers"))["rows"] == [[""], ["a"]]
         _, body = await ask(DESCRIBE, {"database": 16, "keys": ["job", "none"]})
@@ -234,9 +243,10 @@ async def test_a_key_has_the_same_size_as_among_the_large_keys():
             ["sadd", "set", "a", "bc"],
             ["zadd", "zset", 1, "a", 2.5, "bc"],
             ["xadd", "stream", "*", "field", "value"],
+            ["rpush", "uneven", *["a"] * 900, "b" * 100_000],
         )
         rows = (await cluster.ask("n1", "large_keys"))["keys"]
-        assert len(rows) == 7
+        assert len(rows) == 8
         for row in rows:
             prefix, _, key = row["key"].rpartition(":")
             _, value = await ask(f"/v1/browse/value?database={16 if prefix else 0}&key={key}")

@@ -43,7 +43,7 @@ def test_a_value_is_readable_and_an_edit_without_a_change_keeps_it(value, kind, 
     assert summary_of(b"key", record)["type"] == kind
     content = content_of(record)
     source = content.pop("source")
-    assert content == {**shown, "is_cut": False}
+    assert content.items() >= {**shown, "is_cut": False}.items()
     assert record_of(after_edit(value, source)) == record
 
 
@@ -102,15 +102,15 @@ def test_an_edit_of_another_type_is_refused(value, text, why):
 )
 def test_a_value_that_its_text_would_change_is_shown_but_not_edited(body, shown):
     record = rec.make(STAMP, body)
-    assert content_of(record) == {**shown, "is_cut": False, "source": None}
+    assert content_of(record).items() >= {**shown, "is_cut": False, "source": None}.items()
     with pytest.raises(InvalidValue, match="cannot be edited"):
         edited(record, "{}")
 
 
 @pytest.mark.parametrize(
     "value",
-    ["€" * 350_000, bytes(1 << 20), ["a"] * 500_000, [b"a" * 100] * 10_000, {b"a": b"b" * 10**6}],
-    ids=["text", "binary", "msgpack", "long list", "large member"],
+    ["€" * 350_000, bytes(1 << 20), ["a"] * 500_000],
+    ids=["text", "binary", "msgpack"],
 )
 def test_only_the_beginning_of_a_large_value_is_shown(value):
     content = content_of(record_of(value))
@@ -119,3 +119,38 @@ def test_only_the_beginning_of_a_large_value_is_shown(value):
     assert 1000 < len(str(content).encode()) < 1.2 * readable.SHOWN_BYTES_MAX
     with pytest.raises(InvalidValue, match="cannot be edited"):
         edited(record_of(value), "[]")
+
+
+@pytest.mark.parametrize("size", [1, 3000, 200_000])
+def test_the_pages_of_a_collection_have_each_member_once_and_whole(size):
+    items = [f"{at:0{size}}" for at in range(min(2500, 1_000_000 // size))]
+    record, seen = record_of([each.encode() for each in items]), []
+    while len(seen) < len(items):
+        page = content_of(record, len(seen))
+        assert (page["start"], page["is_cut"]) == (len(seen), False)
+        assert len(page["rows"]) < len(items)
+        seen += page["rows"]
+    assert seen == [[str(at), each] for at, each in enumerate(items)]
+    assert content_of(record, 10**9)["rows"] == seen[-1:]
+
+
+def test_only_a_huge_member_is_cut():
+    content = content_of(record_of({b"a": b"b" * (readable.CELL_BYTES_MAX + 1)}))
+    assert content["is_cut"]
+    assert content["rows"] == [["a", "b" * readable.CELL_BYTES_MAX + "…"]]
+
+
+@pytest.mark.parametrize(
+    ("value", "is_structured"),
+    [
+        ('{"a": 1}', True),
+        ({"a": b"b"}, True),
+        ('{"a": 1} and more', False),
+        ("12", False),
+        ("[" * 100_000, False),
+        ('{"a": "' + "x " * 60_000 + '"}', False),
+    ],
+    ids=["JSON", "msgpack", "text", "number", "deep", "cut"],
+)
+def test_only_complete_json_or_msgpack_may_be_indented(value, is_structured):
+    assert content_of(record_of(value))["is_structured"] is is_structured

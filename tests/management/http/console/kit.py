@@ -65,6 +65,22 @@ def on_own_hosts(count):
     return [(f"127.0.0.{10 + number}:0",) * 2 for number in range(1, count + 1)]
 
 
+def post(page, cluster, path, body, node="n1"):
+    """Give an order as another operator would."""
+    response = page.request.post(f"http://{cluster[node].http}{path}", data=body)
+    assert response.ok, response.text()
+
+
+def tab_to(page, target):
+    """Press Tab until an element has the focus."""
+    target.wait_for()
+    for _ in range(100):
+        if target.evaluate("each => each === document.activeElement"):
+            return
+        page.keyboard.press("Tab")
+    raise AssertionError(f"the keyboard does not reach {target}")
+
+
 def go_to(page, name):
     page.get_by_role("navigation").get_by_role("link", name=name).click()
 

@@ -5,11 +5,13 @@ import threading
 import time
 
 import pytest
+import redis
 
 from cluster.client import connect
 from tests.management.http.console.kit import (
     PHONE,
     REDIS_PORTS,
+    go_to,
     hold,
     lose_replies,
     on_own_hosts,
@@ -151,8 +153,7 @@ def test_the_largest_keys_are_the_largest(page, cluster, cache, ordered):
         "243 KiB",
     ]
     table.get_by_role("link", name="large").click()
-    page.locator(".key-facts").get_by_text("≈").wait_for()
-    page.get_by_title("large").get_by_text("410 items").wait_for()
+    page.locator(".key-facts").get_by_text("3.81 MiB with its key").wait_for()
 
 
 def test_a_search_for_large_keys_continues_over_several_requests(page, cluster, cache):
@@ -236,7 +237,7 @@ def test_invisible_characters_are_escaped(page, cluster, cache):
     cache.mset(dict.fromkeys(["iv\u200b", "iv\\u200b", "iv\U000e0041", "iv "], "a\u200b\xa0b"))
     page.goto(cluster.url("keys///iv"))
     page.get_by_title("iv\\u200b", exact=True).click()
-    assert page.get_by_label("Value", exact=True).inner_text() == "a\\u200b\\xa0b"
+    assert page.get_by_label("Value", exact=True).inner_text() == "a\\u200b\\u00a0b"
     names = {*page.locator(".tree a .name").all_inner_texts()}
     assert names == {"iv\\u200b", "iv\\x5cu200b", "iv\\u{e0041}", "iv\\x20"}
 
@@ -283,3 +284,118 @@ def test_the_last_of_20000_flat_keys_is_three_taps_away_on_a_phone(page, cluster
     assert page.evaluate(CUT_OFF) == []
     page.get_by_title("flat19999").click()
     assert page.get_by_label("Value", exact=True).inner_text() == "19999"
+
+
+def value_of(page):
+    return page.get_by_label("Value", exact=True)
+
+
+def test_a_stream_has_its_fields_apart_from_their_values(page, cluster, ordered):
+    ordered.xadd("chat", {"msg": "hello world", "user": "Ada L"})
+    open_key(page, cluster, "chat")
+    assert value_of(page).locator("dt").all_inner_texts() == ["msg", "user"]
+    assert value_of(page).locator("dd").all_inner_texts() == ["hello world", "Ada L"]
+
+
+def test_a_cut_text_that_begins_like_json_is_shown_as_stored(page, cluster, cache):
+    text = '{"level": "info"} the user has logged in\n' * 3000
+    cache.mset({"logged": text, "json": '{"a":1}'})
+    open_key(page, cluster, "logged")
+    assert value_of(page).text_content() == text[: 100 * 1024]
+    open_key(page, cluster, "json")
+    assert value_of(page).text_content() == '{\n  "a": 1\n}'
+
+
+def test_a_draft_is_kept_until_it_is_saved_or_cancelled(page, cluster, cache):
+    cache.mset({"note1": "first", "note2": "second"})
+    page.goto(cluster.url("keys///note"))
+    page.get_by_title("note1").click()
+    page.get_by_role("button", name="Edit").click()
+    page.get_by_role("textbox").fill("mine")
+    page.get_by_title("note2").click()
+    value_of(page).get_by_text("second").wait_for()
+    go_to(page, "Ring")
+    page.go_back()
+    page.get_by_title("note1").click()
+    assert page.get_by_role("textbox").input_value() == "mine"
+    page.get_by_role("button", name="Save").click()
+    page.get_by_text("Saved.", exact=True).wait_for()
+    assert cache.get("note1") == b"mine"
+
+    page.get_by_role("button", name="Edit").click()
+    page.get_by_role("textbox").fill("discarded")
+    page.get_by_role("button", name="Cancel").click()
+    for name, text in (("note2", "second"), ("note1", "mine")):
+        page.get_by_title(name).click()
+        value_of(page).get_by_text(text).wait_for()
+
+
+@pytest.mark.parametrize("port", ["cache", "ordered"])
+def test_every_job_of_a_long_queue_can_be_read(page, cluster, port, request):
+    jobs = [f"job-{at}" for at in range(2500)]
+    jobs[-1] = "x" * 5000 + "the end"
+    request.getfixturevalue(port).rpush(f"{port}-jobs", *jobs)
+    open_key(page, cluster, f"{port}-jobs")
+    cells, seen = value_of(page).locator("td:last-child"), []
+    while page.get_by_role("button", name="Next").is_enabled():
+        last_start = len(seen)
+        seen += cells.all_inner_texts()
+        page.get_by_role("button", name="Next").click()
+        value_of(page).get_by_text(jobs[len(seen)], exact=True).wait_for()
+    assert "the end" not in cells.last.inner_text()
+    cells.last.locator("summary").click()
+    assert seen + [each.strip() for each in cells.all_inner_texts()] == jobs
+    page.get_by_role("button", name="Previous").click()
+    value_of(page).get_by_text(jobs[last_start], exact=True).wait_for()
+    page.get_by_label("First index").fill("7")
+    page.keyboard.press("Enter")
+    wait_until(page, lambda: cells.first.inner_text() == "job-7")
+
+
+def test_emoji_and_joiners_are_intact_and_an_escaped_name_can_be_searched(page, cluster, cache):
+    text = "👩\u200d💻 ❤\ufe0f 🏳\ufe0f\u200d🌈 \u0645\u06cc\u200c\u0631\u0648\u0645"
+    names = {"es\u200bc": "es\\u200bc", "es\xa0": "es\\u00a0", b"es\xa0": "es\\xa0"}
+    names |= {"es\\x20*": "es\\x5cx20*", "es\U000e0041": "es\\u{e0041}"}
+    cache.mset(dict.fromkeys(names, text))
+    page.goto(cluster.url("keys///nothing"))
+    for shown in names.values():
+        search(page, shown)
+        page.get_by_title(shown, exact=True).wait_for()
+        assert page.locator(".tree a .name").all_inner_texts() == [shown]
+    page.locator(".tree a").click()
+    assert value_of(page).inner_text() == text
+
+
+def test_the_size_of_a_list_does_not_depend_on_its_first_members(page, cluster, ordered):
+    ordered.rpush("uneven", *["x"] * 300)
+    for _ in range(12):
+        ordered.rpush("uneven", "x" * 100_000)
+    open_key(page, cluster, "uneven")
+    page.locator(".key-facts").get_by_text("1.14 MiB with its key", exact=True).wait_for()
+
+
+def test_named_clients_of_one_host_have_a_row_each(page, cluster):
+    address = f"redis://{cluster['n1'].resp}"
+    page.goto(cluster.url("ring"))
+    with (
+        redis.from_url(address, client_name="web") as web,
+        redis.from_url(address, client_name="worker") as worker,
+    ):
+        for client in (web, worker):
+            for _ in range(100):
+                client.get("key")
+        go_to(page, "Requests")
+        names = {name.partition(" ")[2] for name, *_ in rows_of(page, "Busiest clients")}
+        assert names >= {"web", "worker"}
+        page.goto(cluster.url("node/n1"))
+        assert {name for _, name, *_ in rows_of(page, "Clients")} >= {"web", "worker"}
+
+
+def test_a_failed_search_is_repeated_until_it_succeeds(page, cluster, cache):
+    cache.set("kept", "x")
+    refusal = {"status": 503, "json": {"message": "no quorum"}}
+    page.route("**/v1/browse/keys*", lambda route: route.fulfill(**refusal), times=1)
+    page.goto(cluster.url("keys///kept"))
+    page.get_by_text("You cannot see the keys now").wait_for()
+    page.get_by_title("kept").wait_for()
+    page.get_by_text("You cannot see the keys now").wait_for(state="detached")

@@ -141,3 +141,34 @@ def test_a_token_in_curly_quotes_is_invalid(page, provider, cluster):
     page.get_by_text("This token is invalid: it contains the character “").wait_for()
     sign_in(page, token)
     page.get_by_text("2 nodes own the keys").wait_for()
+
+
+def test_a_reader_is_offered_no_actions_and_its_cards_keep_their_titles(page, provider, cluster):
+    def changing(route):
+        change = {"text": "n3 joins", "moves": 2, "moves_to_go": 1, "to_go": 1, "waits_for": []}
+        route.fulfill(json=route.fetch().json() | {"change": change})
+
+    page.goto(cluster.url("node/n2"))
+    sign_in(page, provider.issue("read"))
+    for title in ("Clients", "Options"):
+        card = page.locator(".card", has=page.get_by_role("heading", name=title))
+        card.get_by_text("Permission denied").wait_for()
+    assert page.get_by_role("button", name="Stop n2").count() == 0
+    go_to(page, "Requests")
+    page.get_by_text("Permission denied").wait_for()
+    assert page.get_by_role("heading", name="Busiest clients").is_visible()
+    page.route("**/cluster/partitions", changing)
+    go_to(page, "Ring")
+    page.get_by_text("Ring change in progress").wait_for()
+    page.get_by_text("you need the scope admin").wait_for()
+    assert page.get_by_role("main").get_by_role("button").count() == 0
+
+
+def test_signing_out_discards_a_draft(page, provider, cluster, token):
+    page.get_by_role("button", name="Edit").click()
+    page.get_by_role("textbox").fill("confidential")
+    sign_out(page)
+    sign_in(page, token)
+    go_to(page, "Keys")
+    page.get_by_title(KEY).click()
+    page.get_by_label("Value", exact=True).get_by_text(VALUE).wait_for()
