@@ -26,6 +26,7 @@ from cluster.core.journal.upkeep import OtherSeries
 from cluster.core.reserved_keys import database_label
 from cluster.redis.core.ordered.log.entries import Image, LogEntry, Position
 from cluster.redis.core.ordered.log.stored import ENTRY_MEMORY_BYTES, StoredLog
+from cluster.redis.core.ordered.replicating.replica import ENTRIES_SHARE
 from cluster.redis.messages import LogDiskNews
 from cluster.redis.ordered.files.contents import (
     SEAL,
@@ -58,7 +59,8 @@ class WriterLimits:
     Attributes:
         segment_bytes: a smaller segment is not compacted.
         portion_bytes: about how much of the entries, and of an image, is written at once.
-        queued_bytes: the entries that may wait for the disk. Beyond it, an image replaces them.
+        queued_bytes: the entries that may wait for the disk, or a share of the rows if that is
+            more. Beyond it, an image replaces them.
     """
 
     segment_bytes: int = 4 << 20
@@ -158,7 +160,10 @@ class LogWriter:
     def append(self, entry: LogEntry) -> None:
         """See `LogDisk`."""
         generation = self._next or self._current
-        if generation is None or generation.queued_bytes > self._limits.queued_bytes:
+        # A larger image takes longer, so it must outlast larger bursts, or it would never end.
+        share_bytes = self._series.log.table.size_bytes // ENTRIES_SHARE
+        bytes_max = max(self._limits.queued_bytes, share_bytes)
+        if generation is None or generation.queued_bytes > bytes_max:
             self._abandon()
             return
         generation.entries.append(entry)

@@ -114,11 +114,11 @@ class Owner:
         keys = (b"key %d" % rng.randrange(120) for _ in range(count))
         return {key: rng.randbytes(rng.randrange(1, 20)) for key in keys}
 
-    def copy(self, origin=None, count=110):
+    def copy(self, origin=None, count=110, rows=None):
         """Replace the log, as by a copy from a leader."""
         self.term += 1
         position = Position(self.term, self.log.last.index + 5)
-        image = Image(origin or self.log.origin or 1, position, table_of(self.rows(count)))
+        image = Image(origin or self.log.origin or 1, position, table_of(rows or self.rows(count)))
         self.log.install(attrs.evolve(image, table=image.table.copy()))
         self.states.append(state_of(self.log))
         self.writer.begin(image, continues=False)

@@ -90,6 +90,18 @@ async def test_a_hung_disk_has_a_bounded_queue_and_then_saves_an_image():
 
 
 @virtual()
+async def test_a_large_copy_is_saved_although_commits_arrive_in_bursts():
+    async with owner_on(MemoryFiles(latency_s=0.001)) as owner:
+        owner.copy(rows={b"%d" % number: bytes(1000) for number in range(120)})
+        for _ in range(20):
+            for _ in range(4):
+                owner.commit([row(b"key", 2500)])
+            await trio.sleep(0.02)
+        assert owner.reported == owner.log.last
+        assert owner.series.chain == [2], "the image was begun again"
+
+
+@virtual()
 async def test_a_full_disk_gets_its_space_back_and_is_tried_with_pauses():
     disk = MemoryFiles()
     async with owner_on(disk) as owner:
