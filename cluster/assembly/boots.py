@@ -53,7 +53,6 @@ from cluster.redis.port.parsing import check_parser
 from cluster.redis.port.port import Handle, RespStream, SocketPort, open_resp
 from cluster.services.journal.files import Directory, startup_error
 from cluster.services.journal.loading import LoadedJournal, load_journal, quarantine_journal
-from cluster.wire.formats import rows  # noqa: F401 - preloaded so that no request waits for the import
 from cluster.wire.formats.limits import offered
 
 BOOTS_MAX: Final = 4

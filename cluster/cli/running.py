@@ -16,6 +16,7 @@ from cluster.cli.shell import ClientOptions, Shell
 from cluster.cli.terminal.output import Printer
 from cluster.client import connect
 from cluster.client.control.link import TargetsAsker
+from cluster.client.drivers import preloading
 from cluster.errors import ConfigError
 from cluster.net.tls.files import TlsFiles, dialling_context
 from cluster.net.tls.trust import ClientTrust
@@ -38,6 +39,7 @@ def run(
     if arguments.run is None:
         module = importlib.import_module(f"cluster.cli.commands.{arguments.command}")
         return _run_in_trio(module.run, arguments)
+    preloading.is_wanted = False
     context = tls_context(options)
     trust = None if context is None else ClientTrust(context)
     streams = plugin_of(StreamTransport, "--transport", options.transport)
