@@ -172,8 +172,10 @@ class _StopSignal:
     def _is_set_within(self, bell: socket.socket, seconds: float) -> bool:
         if not self.is_set:
             bell.settimeout(seconds)
-            with suppress(TimeoutError):
+            try:
                 bell.recv(1)
+            except OSError as error:  # a descriptor limit of 0 forbids the wait, so give up
+                return self.is_set or not isinstance(error, TimeoutError)
         return self.is_set
 
 

@@ -7,6 +7,7 @@ in the loop in which it was connected.
 
 import asyncio
 import contextlib
+import errno
 import os
 import select
 import socket
@@ -120,8 +121,13 @@ class _AsyncioConnection(asyncio.Protocol):
         answers and the last message of a node that has shut down.
         """
         assert self.transport is not None, "the client was told that it is open"
-        if self._ending is None or not self._ending.poll(0):
-            self.transport.write(data)
+        try:
+            if self._ending is not None and self._ending.poll(0):
+                return
+        except OSError as error:
+            if error.errno != errno.EINVAL:  # the process's descriptor limit is 0
+                raise
+        self.transport.write(data)
 
     def data_received(self, data: bytes) -> None:
         if self.is_over:

@@ -78,6 +78,7 @@ class PlainSockets:
         self.has_changed = False
         self._trust: Final = trust
         self._by_address: dict[str, _SocketConnection] = {}
+        self._may_poll = hasattr(select, "poll")
         self._changes = 0
         """A counter of changes to the poll set."""
         self._polled: _Polled | None = None
@@ -147,8 +148,13 @@ class PlainSockets:
         if until != AT_ONCE:
             left_s = min(until, polled.next_attempt_at) - host.now()
             wait_s = min(max(0.0, left_s), _WAITS_MAX_S)
+        try:
+            ready = polled.poll.poll(ceil(wait_s * MS_PER_S))
+        except OSError as error:
+            self._fall_back_to_select(error)
+            return []
         found = []
-        for descriptor, events in polled.poll.poll(ceil(wait_s * MS_PER_S)):
+        for descriptor, events in ready:
             if descriptor in polled.by_descriptor:
                 found.append((polled.by_descriptor[descriptor], events))
             elif descriptor == bell:
@@ -160,12 +166,22 @@ class PlainSockets:
     def has_pending_events(self) -> bool:
         """Whether there are events that the thread in `wait` has to handle."""
         polled = self._to_poll()
-        return bool(self._found or polled.next_attempt_at <= host.now() or polled.poll.poll(0))
+        try:
+            return bool(self._found or polled.next_attempt_at <= host.now() or polled.poll.poll(0))
+        except OSError as error:
+            self._fall_back_to_select(error)
+            return True
+
+    def _fall_back_to_select(self, error: OSError) -> None:
+        """Replace `poll`, which refuses more sockets than the process's descriptor limit."""
+        if error.errno != errno.EINVAL:
+            raise error
+        self._may_poll = False
 
     def _to_poll(self) -> _Polled:
         """Build a poll set for the current connections."""
         changes = self._changes  # first, since another thread may make a change meanwhile
-        poll = select.poll() if hasattr(select, "poll") else SelectPoll()
+        poll = select.poll() if self._may_poll else SelectPoll()
         by_descriptor: dict[int, _SocketConnection] = {}
         until = inf
         for connection in list(self._by_address.values()):

@@ -20,7 +20,7 @@ CLIENT_MODULES: Final = (
     "cluster.client.methods.loading.loads", "cluster.client.methods.watching",
     "cluster.core.identity.masking", "cluster.parsing.plugin_errors", "cluster.wire.credentials",
     "cluster.wire.formats.frame_compression", "cluster.wire.formats.rows", "encodings.idna",
-    "fcntl", "termios",
+    "_colorize", "fcntl", "termios",
 )  # fmt: skip
 _PACKAGES: Final = frozenset((
     "actors", "attr", "attrs", "cattrs", "cluster", "h11", "hiredis", "loguru", "msgpack",

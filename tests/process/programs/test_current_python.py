@@ -157,10 +157,7 @@ async def use(cache, is_async):
     function = cached(cache, 60, name="item")(coroutine if is_async else plain)
     errors = ClusterError, InvalidValue, WrongValue
     sys.addaudithook(lambda event, given: event == "import" and print(given[0]))
-    resource.setrlimit(resource.RLIMIT_NOFILE, (64, 64))
-    with contextlib.suppress(OSError):
-        while True:
-            os.dup(1)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (0, 0))
 
     await done(cache.set("value", VALUE))
     for _ in range(80):
