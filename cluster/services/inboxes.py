@@ -103,6 +103,7 @@ from cluster.services.messages.replicator import (
     RescueRecords,
     RowRoom,
     RowsHeld,
+    RowsLost,
     ScanKeys,
     UncertainWrites,
     WaitIdle,
@@ -173,6 +174,7 @@ ToReplicator: TypeAlias = (
     | PartitionsPulled
     # From the ordered databases.
     | RowsHeld
+    | RowsLost
     # For the journal.
     | JournalQuestion
     | ChangesSaved

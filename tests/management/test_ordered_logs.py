@@ -11,6 +11,7 @@ import trio
 from actors.testing import virtual
 from cluster.core.telemetry.history import total_of
 from cluster.management.fault_marks import mark
+from cluster.redis.ordered.files.series import series_name
 from tests.cli.kit.simulated_shell import SimulatedShell
 from tests.cluster.ring.test_ordered_rows import RESP, copies_are_lost, restart
 from tests.redis.port.ordered.kit import ask, ordered
@@ -123,6 +124,28 @@ async def test_no_in_sync_owner_is_left():
         assert found["word"] == "LOOK"
         assert "may have lost commits" in found["headline"]
         assert decisions(cluster, third, "may_have_lost_commits")
+        assert (await SimulatedShell(cluster).run("acknowledge-loss")).code == 0
+        await trio.sleep(5)
+        assert "lost" not in (await finding(cluster, third))["headline"]
+
+
+@virtual()
+async def test_lost_commits_raise_the_alert_even_if_no_other_key_is_affected():
+    async with ordered(**DISKS) as (cluster, connect):
+        _, member, third = await led_by_n1(cluster, connect)
+        for name in ("n1", member):
+            cluster.kill(name)
+            files = cluster.disks[name].series(series_name(16))
+            for number, _ in await files.sizes():
+                await files.delete(number)
+        for name in ("n1", member):
+            await cluster.start(name, seeds=(third,), **RESP, **DISKS)
+        await cluster.serving()
+        loss = (await cluster.ask(third, "status"))["loss"]
+        assert (loss["partitions"], loss["from_ms"]) == (1, 0)
+        registry = cluster[third].node.registry
+        until_s = total_of(registry, "possible_data_loss_until_timestamp_seconds")
+        assert until_s == loss["until_ms"] // 1000
 
 
 @virtual()

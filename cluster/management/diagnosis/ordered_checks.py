@@ -99,14 +99,14 @@ def _of_data(situation: Situation, rows: Sequence[Mapping[str, Any]]) -> Iterato
         headline = f"Ordered database {labels} has lost data"
         yield _Problem(headline, seen, when_settled(situation, advice))
         return
-    for node in situation.nodes:
+    for node in [each for each in situation.nodes if each.status["loss"]]:  # until acknowledged
         for database, at_s in node.by_label("ordered_loss_timestamp_seconds", "database").items():
             if (age_s := node.status["wall_ms"] / 1000 - at_s) < DAY_S:
                 yield _Problem(
                     f"Ordered database {database_label(int(database))} may have lost commits",
                     f"{node.id} took over {age_text(age_s)} ago, when no in-sync owner had rows",
-                    "repeat the writes made just before then if you can, and restart nodes one "
-                    "at a time with hypercache drain",
+                    "repeat the writes made just before then if you can, run hypercache "
+                    "acknowledge-loss, and restart nodes one at a time with hypercache drain",
                     is_warning=True,
                 )
 

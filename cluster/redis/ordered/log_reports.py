@@ -11,6 +11,7 @@ from cluster.core.types import MS_PER_S, NodeId
 from cluster.redis.core.ordered.databases import OrderedDatabases
 from cluster.redis.core.ordered.log.reports import LogEvent, LogState
 from cluster.services.decisions import record_decision
+from cluster.services.messages.replicator import RowsLost
 from cluster.services.node_context import NodeContext
 from cluster.services.vocabulary import Decision
 
@@ -80,6 +81,7 @@ class LogReports:
             record_decision(self._node.trace, self._path, _DECISIONS[event], peers, subject=label)
         if event in (LogEvent.POSSIBLE_LOSS, LogEvent.LOST):
             self._lost_at.labels(str(database)).set(self._node.environment.wall_ms() / MS_PER_S)
+            self._node.refs.replicator.tell_control(RowsLost())
 
     def follow(self, core: OrderedDatabases) -> None:
         """Give each new log its series."""

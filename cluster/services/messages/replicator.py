@@ -489,6 +489,11 @@ class AwaitRows(Request[None]):
 
 
 @attrs.frozen
+class RowsLost:
+    """Tells `replicator` that an ordered database may have lost commits, so that it reports it."""
+
+
+@attrs.frozen
 class AcknowledgeLoss(Request[PossibleLoss | None]):
     """Asks `replicator` to stop reporting a possible loss; the answer is that loss, if any."""
 

@@ -53,6 +53,7 @@ from cluster.services.messages.replicator import (
     PeerBatch,
     RescueRecords,
     RowsHeld,
+    RowsLost,
     ScanKeys,
     WaitIdle,
 )
@@ -324,6 +325,8 @@ class Replicator(Behaviour[ReplicatorMessage]):
                 ctx.answer(message, parts.digests.purging_status())
             case GetRecovery():
                 ctx.answer(message, parts.recovering.status())
+            case RowsLost():
+                parts.recovering.recovery.judge.note_lost_rows()
             case AcknowledgeLoss():
                 ctx.answer(message, parts.recovering.recovery.judge.acknowledge_loss())
             case SlowRequest():

@@ -70,6 +70,10 @@ class ReplicaJudge:
         """Record that this node has loaded its records from disk, which stores no promises."""
         self._was_restored = True
 
+    def note_lost_rows(self) -> None:
+        """Record that an ordered database may have lost commits of any age."""
+        self._add_loss(PossibleLoss(1, 0, self._time.wall_ms))
+
     def acknowledge_loss(self) -> PossibleLoss | None:
         """Return the possible data loss recorded so far, and clear it."""
         loss = self.loss
@@ -165,7 +169,9 @@ class ReplicaJudge:
         since_ms = doubt_since_ms(present, len(view.holders[partition]))
         now_ms = self._time.wall_ms
         # `since_ms` comes from other clocks or earlier boots, so it may appear to be in the future.
-        loss = PossibleLoss(1, min(since_ms, now_ms), max(since_ms, now_ms))
+        self._add_loss(PossibleLoss(1, min(since_ms, now_ms), max(since_ms, now_ms)))
+
+    def _add_loss(self, loss: PossibleLoss) -> None:
         self.loss = loss if self.loss is None else self.loss + loss
 
     def _refuse_earlier_ballots(self, partition: int) -> None:
