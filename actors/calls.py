@@ -2,6 +2,7 @@
 
 # ruff: noqa: PLC0414 - only public modules have `__all__`
 
+from actors._calls.explanation import UNFINISHED as UNFINISHED
 from actors._calls.explanation import explain as explain
 from actors._calls.search import CallRecords as CallRecords
 from actors._calls.search import files_as_source as files_as_source

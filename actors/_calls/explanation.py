@@ -42,6 +42,8 @@ LASTING_NOTES: Final = 4  # `RoundTrip` notes around a wait that show a steady d
 SATURATED_NOTES: Final = 2  # one large message can delay one probe on any link
 RETRANSMITS_MIN: Final = 2  # TCP sends single tail-loss probes even on a link without loss
 UNKNOWN: Final = "(cause unknown)"
+UNFINISHED: Final = "unfinished"
+"""The outcome of a wait that is recorded while it lasts. It is recorded again if it ends."""
 INSIDE: Final = "inside that node"
 CONNECTION_LOST: Final = "the connection was lost"
 MISSING: Final = "its records are missing"
@@ -332,6 +334,7 @@ class _CriticalPath:
         self._crashes = Intervals(x for x in call.holds if x.record.kind == "fail")
         self._network = cache(self._blame_network)
         self._vocabulary = call.vocabulary
+        self._works = call.works
         self._conditions = PlaceConditions(call.holds, call.vocabulary)
         self._last_contention = {
             work: event
@@ -407,8 +410,17 @@ class _CriticalPath:
             if exchange.work and not is_answered:
                 at_peer = self.at_work(exchange.work, at_s, seen)
             blames += at_peer or [self._on_the_way(exchange, at_s, leg)]
+        if blames:
+            return blames
+        for exchange in work.exchanges.values():  # a coordinator's own answer in the same round
+            if wait := _wait_at(self._works.get((exchange.id, work.place)), at_s):
+                return [self._blame_wait(wait)]
         busy = self._conditions.busy(work.place, leg.begin_s, leg.end_s)
-        return blames or [busy or _without_request(work, at_s, self._vocabulary)]
+        return [busy or _without_request(work, at_s, self._vocabulary)]
+
+    def _blame_wait(self, wait: CallEvent) -> Blame:
+        term = self._vocabulary.term(wait.record.type)
+        return Blame(term.cause, (wait.place,), term.text(wait.place))
 
     def _is_blocked(self, client: str, at_s: float, until_s: float) -> bool:
         holds = self._holds_at(client, at_s, until_s)
@@ -422,6 +434,8 @@ class _CriticalPath:
             is_stuck = fault.record.outcome.startswith("held") and not exchange.answers
             if _covers(fault, at_s) or (is_stuck and fault.begin_s <= at_s):
                 return _blame_fault(peer, fault)
+        if not exchange.is_answered and (wait := _wait_at(exchange.work, at_s)):
+            return self._blame_wait(wait)
         served = [each.begin_s for each in exchange.work.events] if exchange.work else []
         served_s = min([until_s, *(each for each in served if each > at_s)])
         lost = [
@@ -573,6 +587,13 @@ class _CriticalPath:
 def _explains(hold: CallEvent, at_s: float, until_s: float) -> bool:
     """Whether a hold covers a moment, and does not end too early for a wait until `until_s`."""
     return _covers(hold, at_s) and until_s - hold.end_s < (hold.end_s - hold.begin_s) / 2
+
+
+def _wait_at(work: PlaceWork | None, at_s: float) -> CallEvent | None:
+    """Return the wait of some work at a moment. One without a recorded end still lasts."""
+    waits = [each for each in work.events if each.record.kind == "wait"] if work else []
+    lasts = all(each.record.outcome == UNFINISHED for each in waits)
+    return next((x for x in waits if x.begin_s <= at_s and (lasts or at_s < x.end_s)), None)
 
 
 def _name_of(actor: str) -> str:

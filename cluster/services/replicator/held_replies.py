@@ -22,11 +22,14 @@ Flushes are numbered consecutively. *Answers* go to peers, and *replies* to clie
 
 from collections import OrderedDict
 from collections.abc import Iterator, Sequence
+from itertools import takewhile
+from math import inf
 from typing import Final
 
 import attrs
 
 from actors import Reply, TraceLog
+from actors.calls import UNFINISHED
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.messages.operations import (
     DirectRead,
@@ -56,6 +59,8 @@ REPLY_BYTES: Final = 1_400
 """Estimated memory of a reply without its records, if it is the only one in its batch."""
 TRACED_S: Final = 0.001
 """The part of a wait that is not disk I/O is traced only if it lasts at least this long."""
+OVERDUE_S: Final = 0.1
+"""A longer wait is also traced while it lasts, since a disk that fails or hangs never ends it."""
 
 
 @attrs.define
@@ -95,7 +100,7 @@ class ReplyBatch:
         """
         on_disk_s = min(took_s, disk_s - self.disk_s)
         rest_s = took_s - on_disk_s
-        for chain, cause in self.requests():
+        for chain, cause in self.requests(with_own=took_s >= OVERDUE_S):
             if trace.hops:
                 trace.hops.lead(cause, flush_id(trace, self.flush))
             if rest_s >= TRACED_S:
@@ -104,12 +109,15 @@ class ReplyBatch:
                 )
             trace.add("wait", actor, "disk", chain=chain, cause=cause, took=on_disk_s)
 
-    def requests(self) -> Iterator[tuple[int, int]]:
+    def requests(self, *, with_own: bool) -> Iterator[tuple[int, int]]:
         """Yield the `chain` and `cause` with which to trace each answered request.
 
         For a client's request, both values are its trace id. For a peer's request, `chain` is 0 and
-        `cause` is the round id.
+        `cause` is the round id. The same holds for this node's own rounds, which are left out of
+        short waits to keep tracing cheap.
         """
+        if with_own:
+            yield from ((0, round_id) for round_id in self.rounds)
         for answers in self.answers.values():
             yield from ((0, each.round_id) for each in answers if isinstance(each, NodeReply))
         for session_id, replies in self.replies.items():
@@ -137,6 +145,8 @@ class HeldReplies:
         self._held: Final = OrderedDict[tuple[int, float], ReplyBatch]()
         """The batches by flush and creation time, oldest first."""
         self._size_bytes = 0
+        self._traced_until = -inf
+        """The batches created up to this time have been passed to `trace_overdue`."""
         registry.gauge(
             "hypercache_dist_journal_held_reply_bytes",
             "Estimated memory of the replies that wait for the disk.",
@@ -237,6 +247,19 @@ class HeldReplies:
             self._size_bytes -= oldest.size_bytes
             self._dropped.value += oldest.count
         return batch
+
+    def trace_overdue(self, trace: TraceLog, actor: str) -> None:
+        """Trace the waits that have become overdue since the last call, as unfinished."""
+        now, since = self._time.now, self._traced_until
+        self._traced_until = now - OVERDUE_S
+        for batch in takewhile(lambda each: each.at > since, reversed(self._held.values())):
+            if batch.at > self._traced_until:
+                continue
+            for chain, cause in batch.requests(with_own=True):
+                took_s = now - batch.at
+                trace.add(
+                    "wait", actor, "disk", chain=chain, cause=cause, took=took_s, outcome=UNFINISHED
+                )
 
     def release(self, flush: int) -> list[ReplyBatch]:
         """Remove and return the batches that waited for this flush or an earlier one."""

@@ -1,5 +1,6 @@
 """Slow calls keep their explanation after the rings have moved on, and errors name owners."""
 
+import errno
 import re
 
 import pytest
@@ -43,6 +44,25 @@ async def test_a_slow_disk_and_a_large_value_are_named_later(direct):
             await cache.set(words, value, consistency="ALL")
             mend()
             assert re.match(rf"{words} \d+ ms for the disk of n3", await why_later(cluster, cache))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("coordinator", ["n1", "n3"])
+@pytest.mark.parametrize(("delay_s", "failure"), [(0, errno.EIO), (1000, 0), (0.5, 0)])
+@virtual()
+async def test_a_disk_is_named_whether_or_not_the_wait_ends(coordinator, delay_s, failure):
+    async with (
+        memory_cluster(data_dir="data", fsync_interval_s=0, **QUIET) as cluster,
+        cluster.only(coordinator, direct=False) as cache,
+    ):
+        await trio.sleep(1)
+        mend = cluster.break_disk("n3", delay_s=delay_s, failure=failure)
+        await cluster.note("", cache, "set", "cart", "tea", consistency="ALL")
+        chain = cache.last_chain
+        await trio.sleep(2)
+        why = (await cluster.ask("n1", "sequence", chain=str(chain)))["why"]
+        mend()
+    assert re.search(r"waited \d{3,} ms for the disk of n3", why)
 
 
 @pytest.mark.slow

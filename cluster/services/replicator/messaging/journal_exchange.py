@@ -22,7 +22,7 @@ from cluster.services.hops import flush_id
 from cluster.services.inboxes import ToJournal
 from cluster.services.messages.front_door import RootsChanged
 from cluster.services.messages.ring_keeper import RingChanged, VoteCast
-from cluster.services.replicator.held_replies import HeldReplies, ReplyBatch
+from cluster.services.replicator.held_replies import OVERDUE_S, HeldReplies, ReplyBatch
 from cluster.services.replicator.internal_messages import JournalAnswerDue
 from cluster.services.timer import Timer
 
@@ -69,6 +69,8 @@ class JournalExchange:
         self._flush = 0
         """The number of the most recently started flush."""
         self._timer: Final = Timer(JournalAnswerDue())
+        self._overdue_at = 0.0
+        """When to look for held replies that are overdue."""
         self._on_saved: Final = on_saved
         self._send_released: Final = send_released
         self._open_question: _OpenQuestion | None = None
@@ -101,6 +103,11 @@ class JournalExchange:
 
     def answer_question(self, ctx: Context[JournalAnswerDue]) -> None:
         """Answer the journal's pending request, if any. If the answer is not due, set a timer."""
+        if self._held:
+            if self._time.now >= self._overdue_at:
+                self._held.trace_overdue(self._trace, ctx.path)
+                self._overdue_at = self._time.now + OVERDUE_S
+            self._timer.set_by(ctx, self._overdue_at)
         asked = self._open_question
         if asked is None:
             return
