@@ -7,7 +7,7 @@ that have already arrived, even after a `send` has failed. Frame contents, peer 
 reconnecting are left to the caller.
 """
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
 from typing import TYPE_CHECKING, Final, Protocol, TypeAlias
 
@@ -158,11 +158,17 @@ class ConnectionLimits:
 DEFAULT_LIMITS: Final = ConnectionLimits()
 
 
+class TurnedAway(dict[str, "Counter"]):
+    """Counts connections that failed to open. `on_refused` gets a refusal's reason and address."""
+
+    on_refused: Callable[[str, str], None] = staticmethod(lambda _reason, _remote: None)
+
+
 class Transport(Protocol):
     """Opens and accepts connections for one host."""
 
     @property
-    def turned_away(self) -> "Mapping[str, Counter]":
+    def turned_away(self) -> TurnedAway:
         """Counters of incoming connections that failed to open, by reason; see `accept_loop`."""
 
     def dial(self, address: str, *, timeout_s: float) -> AbstractAsyncContextManager[Connection]:

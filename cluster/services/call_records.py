@@ -7,6 +7,7 @@ from actors.calls import REASON
 from actors.tracing import TraceLog
 from cluster.core.messages.operations import DirectRead, DirectWrite
 from cluster.core.telemetry.calls import NO_NODE, OK, SLOW_S, Call
+from cluster.core.telemetry.client_failures import FailureKind
 from cluster.core.telemetry.metrics import Counter, MetricFamily, Registry
 from cluster.core.telemetry.slow_requests import SlowRequest
 from cluster.core.types import Level
@@ -25,12 +26,16 @@ class RefusedConnections:
 
     def __init__(self, node: NodeContext, actor: str) -> None:
         self._node: Final = node
+        self._actor: Final = actor
         self._path: Final = f"/{node.node_id}/{actor}"
         self._second = self._count = 0
 
-    def record(self, reason: str) -> None:
+    def record(self, reason: str, client: str, kind: FailureKind = FailureKind.CONNECTION) -> None:
         """Trace a refusal. Beyond the limit, tell the story once per second that there are more."""
         node, now = self._node, self._node.environment.now()
+        node.client_failures.add(kind, self._actor, reason, client)
+        if kind is FailureKind.DISCONNECT:  # it may have had no call in progress
+            return
         self._count = self._count + 1 if self._second == int(now) else 1
         self._second = int(now)
         if self._count <= REFUSALS_PER_S:

@@ -10,6 +10,7 @@ from actors.tracing import TraceLog
 from cluster.core.telemetry.metrics import Registry
 from cluster.core.telemetry.plugin_failures import PluginFailures
 from cluster.core.types import BootId, NodeId
+from cluster.services.client_failures import ClientFailures
 from cluster.services.decisions import StoryEntry, record_decision
 from cluster.services.inboxes import NodeRefs
 from cluster.services.messages.peers import MembersChanged, PeerNews
@@ -52,6 +53,7 @@ class NodeContext:
         ring_changes: the subscribers to the ring; see `FollowedRing`.
         peer_changes: the subscribers to the reachability of peers; see `FollowedPeers`.
         member_changes: the subscribers to the whole member list.
+        client_failures: records the refusals, failed calls and disconnects on all ports.
     """
 
     node_id: NodeId
@@ -72,6 +74,11 @@ class NodeContext:
     ring_changes: Subscribers[RingChanged] = attrs.field(factory=Subscribers)
     peer_changes: Subscribers[PeerNews] = attrs.field(factory=Subscribers)
     member_changes: Subscribers[MembersChanged] = attrs.field(factory=Subscribers)
+    client_failures: ClientFailures = attrs.field()
+
+    @client_failures.default
+    def _new_client_failures(self) -> ClientFailures:
+        return ClientFailures(self.trace, self.registry, self.environment)
 
     def announce(
         self,

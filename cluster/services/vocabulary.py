@@ -208,6 +208,13 @@ class ProblemCode(_NamedCode):
     REDIS_UNKNOWN = Term("refuses Redis commands")
     REDIS_CLIENT_LEFT = Term("refuses Redis commands")
     REDIS_UNSUPPORTED = Term("refuses Redis commands")
+    CLIENT_LOGIN = Term("refuses logins")
+    CLIENT_PERMISSION = Term("refuses calls for lack of permission")
+    CLIENT_CONNECTION = Term("refuses connections")
+    CLIENT_DISCONNECT = Term("disconnects clients")
+    CLIENT_CONTENTION = Term("sees calls fail because of contention")
+    CLIENT_CALL = Term("sees calls fail")
+    INJECTED_FAULT = Term("has an injected fault: {}")
 
 
 _WAITS: Final = {

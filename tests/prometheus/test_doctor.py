@@ -27,7 +27,9 @@ def counted(metrics, **fields):
 
 SEEN = {
     "HyperCacheKeysUnavailable": seen_by("n1", partitions_without_quorum=341),
-    "HyperCacheRequestsFail": counted({"quorum_failures_total": 20, "operations_total": 1000}),
+    "HyperCacheRequestsFail": counted(
+        {"quorum_failures_total": {"labels": {"op": "get"}, "value": 20}, "operations_total": 1000}
+    ),
     "HyperCacheOverloaded": with_samples(minutes(1, shed=50)),
     "HyperCacheDataLoss": seen_by("n1", loss={"partitions": 12, "from_ms": 0, "until_ms": 960_000}),
     "HyperCacheWritesRefused": counted({"full_refusals_total": 100}, **FULL),

@@ -45,6 +45,6 @@ async def test_beyond_the_limit_the_story_says_that_there_are_more():
             assert "refuses_many_connections" not in kept_codes(node.system.trace)
             await trio.sleep(1)
             for _ in range(count):
-                refused.record("full")
+                refused.record("full", "web:1")
         assert len(failed(node.system.trace)) == 2 * REFUSALS_PER_S
         assert "refuses_many_connections" in kept_codes(node.system.trace)

@@ -6,8 +6,9 @@ can end.
 """
 
 import argparse
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from typing import Any
 
 import attrs
 import trio
@@ -19,6 +20,7 @@ from cluster.cli.shell import Shell
 from cluster.cli.terminal.quoting import harmless
 from cluster.core.telemetry.history import sample_of
 from cluster.errors import Forbidden
+from cluster.management.control.story import story_episodes
 from cluster.management.diagnosis.answers import (
     ALIVE,
     Answer,
@@ -30,7 +32,8 @@ from cluster.management.diagnosis.causes import by_cause
 from cluster.management.diagnosis.checks import diagnose
 from cluster.management.diagnosis.findings import WORDS, Finding, Survey
 from cluster.management.diagnosis.host_checks import may_share_hosts
-from cluster.management.diagnosis.node_answers import NodeAnswers
+from cluster.management.diagnosis.node_answers import FAILURES_TOLD_S, NodeAnswers
+from cluster.services.client_failures import CODES
 
 
 def add_commands(commands: Commands) -> None:
@@ -169,9 +172,28 @@ async def take_survey(shell: Shell) -> Survey:
         (answer,) = await ask_all(shell, with_ring[:1], "partitions")
         partitions = answer.body
     survey = Survey(unreachable, statuses, members, rings, stats, databases, samples, partitions)
-    flooded = [x.member for x in statuses if x.body and NodeAnswers.of(survey, x).is_flooded]
-    if flooded:
+    nodes = [(each.member, NodeAnswers.of(survey, each)) for each in statuses if each.body]
+    if failing := [member for member, node in nodes if node.failure_ages_s.keys() & CODES]:
+        with suppress(Forbidden):  # the findings then refer to `story`
+            stories = [x.body for x in await ask_all(shell, failing, "story") if x.body]
+            survey = attrs.evolve(survey, failure_reasons=_failure_reasons(stories))
+    if flooded := [member for member, node in nodes if node.is_flooded]:
         with suppress(Forbidden):  # the finding says which permission names the client and the key
             tops = await ask_all(shell, flooded, "large_writes")
             return attrs.evolve(survey, large_writes={x.member.id: x.body for x in tops if x.body})
     return survey
+
+
+def _failure_reasons(stories: Sequence[Mapping[str, Any]]) -> dict[str, list[str]]:
+    """Return the latest detail of each recent reason in these answers to `story`, by its kind."""
+    recent = [
+        each
+        for body in stories
+        for each in story_episodes(body)
+        if each.until_s > body["now_s"] - FAILURES_TOLD_S
+    ]
+    recent.sort(key=lambda each: each.until_s)
+    return {
+        kind: [*{x.subject: x.detail for x in recent if x.code == problem.code}.values()][::-1]
+        for kind, problem in CODES.items()
+    }

@@ -33,6 +33,10 @@ class DeniedError(CoreError):
     """Raised if authentication fails. The message is sent to the client or node."""
 
 
+class ExpiredError(DeniedError):
+    """Raised for a token that is known, but no longer valid."""
+
+
 class ForbiddenError(CoreError):
     """Raised if an identity lacks a permission. The message is sent to the caller."""
 

@@ -12,7 +12,13 @@ from typing import Final
 
 import attrs
 
-from cluster.core.identity.identity import ALL_SCOPES, UNRESTRICTED, DeniedError, Identity
+from cluster.core.identity.identity import (
+    ALL_SCOPES,
+    UNRESTRICTED,
+    DeniedError,
+    ExpiredError,
+    Identity,
+)
 from cluster.core.identity.proofs import (
     OptionalToken,
     Transcript,
@@ -249,11 +255,11 @@ class IdentityResolver:
             raise DeniedError(NOT_KNOWN)
         if rule.expires_ms and wall_ms >= rule.expires_ms:
             if rule is self._verified.get(hint_of(digest)):
-                raise DeniedError(
+                raise ExpiredError(
                     f"the verification of this token of {rule.identity.name} has expired: "
                     "reconnect to verify it again"
                 )
-            raise DeniedError(
+            raise ExpiredError(
                 f"this token of {rule.identity.name} has expired: it was valid until "
                 f"{_moment(rule.expires_ms)}, and the clock of this node reads "
                 f"{_moment(wall_ms)}; ask the cluster administrator for a new one"

@@ -18,6 +18,7 @@ from cluster.core.identity.attempts import FailedAttempts, place_of
 from cluster.core.identity.identity import (
     UNRESTRICTED,
     DeniedError,
+    ExpiredError,
     ForbiddenError,
     Identity,
     Scope,
@@ -121,7 +122,7 @@ class Principal:
             try:
                 found = self._authority.identify(self.claim, self._wall_ms())
             except DeniedError as error:
-                raise Unauthorized(str(error)) from None
+                raise Unauthorized(str(error)) from error
             self._identity, self._until_ms = found
             self._version = self._authority.version
         return self._identity
@@ -285,7 +286,8 @@ class AccessControl:
             has_tried = bool(proof.answer)
             if wants_token and proof.hint and not proof.token:
                 text += _UNTOLD
-            return Reject(str(self._refused(text, remote, has_tried=has_tried)), is_unknown=True)
+            refusal = self._refused(error, text, remote, has_tried=has_tried)
+            return Reject(str(refusal), is_unknown=True)
         return principal, partial(_sealed, claim.digest, transcript)
 
     async def principal_of(self, token: str, names: tuple[str, ...], remote: str) -> Principal:
@@ -308,7 +310,7 @@ class AccessControl:
                 claim = _claim_of_names(names)
             return self._principal(claim, remote)
         except (DeniedError, Unauthorized) as error:
-            raise self._refused(str(error), remote, has_tried=bool(token)) from None
+            raise self._refused(error, str(error), remote, has_tried=bool(token)) from None
 
     def _principal(self, claim: Claim, remote: str) -> Principal:
         """Create a principal. Raises `Unauthorized` if its claim is not valid."""
@@ -375,15 +377,19 @@ class AccessControl:
             )
         return claim
 
-    def _refused(self, text: str, remote: str, *, has_tried: bool) -> Unauthorized | Overloaded:
+    def _refused(
+        self, error: Exception, text: str, remote: str, *, has_tried: bool
+    ) -> Unauthorized | Overloaded:
         """Count and log a refusal, and return the error for the client."""
         now = self._environment.now()
         pause_s = self._attempts.pause_s(remote, now)
         if has_tried:
             self._attempts.add(remote, now)
-        self._refusals.labels("too_many" if pause_s and has_tried else "unknown").add()
+        # An expired token is not a guess, and its owner needs to hear the reason.
+        is_throttled = pause_s and has_tried and not isinstance(error.__cause__, ExpiredError)
+        self._refusals.labels("too_many" if is_throttled else "unknown").add()
         self._log_refusal("unknown", "log in", remote, text)
-        return _too_many(pause_s) if pause_s and has_tried else Unauthorized(text)
+        return _too_many(pause_s) if is_throttled else Unauthorized(text)
 
     # ------------------------------------------------------------------ authorisation
 

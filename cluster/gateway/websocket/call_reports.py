@@ -9,6 +9,7 @@ from actors import Context
 from actors.calls import client_name
 from cluster.core.messages.operations import CallReport, chain_of, client_of
 from cluster.core.telemetry.calls import OK, REASON_CHARS_MAX, STEPS_MAX, Call
+from cluster.core.telemetry.client_failures import kind_of
 from cluster.errors import ProtocolError
 from cluster.services.call_records import note_call
 from cluster.services.decisions import DecisionSums, SumsDue
@@ -40,22 +41,23 @@ class CallReports:
         ).labels()
 
     def take(
-        self, ctx: Context[SumsDue], session_id: int, report: CallReport, arrived_at: float
+        self,
+        ctx: Context[SumsDue],
+        session_id: int,
+        report: CallReport,
+        arrived_at: float,
+        client: str,
     ) -> None:
         """Record a call. Raises `ProtocolError` if the report contains an implausible time.
 
         Its times are relative to `arrived_at`, since the report may have been queued for long.
         """
         now = self._node.environment.now()
-        self._sums.add(ctx, Decision.CALLS_OMITTED, "", min(report.left_out, LEFT_OUT_MAX))
+        left_out = min(report.left_out, LEFT_OUT_MAX)
+        self._sums.add(ctx, Decision.CALLS_OMITTED, "", left_out)
         if now >= self._second_ends_at:
             self._reports_left = PER_SECOND_MAX
             self._second_ends_at = now + 1.0
-        if not self._reports_left:
-            self._dropped.value += 1
-            self._sums.add(ctx, Decision.CALLS_OMITTED, "", int(report.outcome != OK))
-            return
-        self._reports_left -= 1
         sent = min(now, arrived_at)
         steps = [
             (sent - _seconds(ago_s), kind, name[:TEXT_MAX], node[:TEXT_MAX], link, _seconds(took_s))
@@ -69,6 +71,14 @@ class CallReports:
             report.key_count, report.level, [steps], chain, report.outcome[:TEXT_MAX],
             report.reason[:REASON_CHARS_MAX],
         )  # fmt: skip
+        if call.outcome != OK:  # the calls that the client left out probably failed alike
+            count = 1 + max(0, left_out)
+            self._node.client_failures.add(kind_of(call), "front_door", call.reason, client, count)
+        if not self._reports_left:
+            self._dropped.value += 1
+            self._sums.add(ctx, Decision.CALLS_OMITTED, "", int(report.outcome != OK))
+            return
+        self._reports_left -= 1
         note_call(self._node, client_name(chain), call, now)
 
 

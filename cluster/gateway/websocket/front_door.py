@@ -37,6 +37,7 @@ from cluster.core.owners.peer_journals import JournalClaim, JournalVerdict
 from cluster.core.ring.cluster_ids import SEEDS_MAX, are_strangers, merged
 from cluster.core.ring.ring_spec import MEMBERS_MAX
 from cluster.core.scheduling.usage import InFlight
+from cluster.core.telemetry.client_failures import FailureKind
 from cluster.core.telemetry.metrics import Counter
 from cluster.environment import Environment
 from cluster.errors import ClusterError, ConnectionLost
@@ -342,6 +343,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
 
     async def _listen(self, ctx: _Context) -> None:
         transport = self._node.environment.transport
+        transport.turned_away.on_refused = self._refused.record
         async with trio.open_nursery() as nursery:
             try:
                 handle = partial(self._handle, ctx)
@@ -395,6 +397,8 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
                 with client as (session, reader):
                     with self._clients.reading(number, reader):
                         await reader.run()
+                    if reason := reader.invalid_reason:
+                        self._refused.record(reason, accepted.remote, FailureKind.DISCONNECT)
                     is_exact = not self._principals.may_get_older_answers(number)
                     await self._clients.close_connection(
                         session, connection, reader, is_exact=is_exact
@@ -418,7 +422,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
             if not isinstance(seal, Reject):
                 self._pending_handshakes.leave(pending)
             elif hello.role == ROLE_CLIENT:
-                self._refused.record(seal.reason)
+                self._refused.record(seal.reason, connection.remote, FailureKind.LOGIN)
             return seal
 
         def judged(hello: Hello) -> Welcome | Reject:
@@ -426,7 +430,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
             if isinstance(answer, Reject):
                 self._metrics.refused(hello)
                 if hello.role == ROLE_CLIENT and not self._clients.is_closed:
-                    self._refused.record(answer.reason)
+                    self._refused.record(answer.reason, connection.remote)
             return answer
 
         try:
@@ -716,4 +720,5 @@ def _claim_of(hello: Hello) -> JournalClaim:
 
 def _note_cut_off(node: NodeContext, count: Counter, remote: str, reason: str) -> None:
     count.value += 1
+    node.client_failures.add(FailureKind.DISCONNECT, "front_door", reason, remote)
     node.log("warning", f"client {remote} was disconnected: {reason}", peer=remote)

@@ -455,7 +455,8 @@ class ClientReader:
             return
         if not self._principal.may(REQUESTS[CallReport], (report.key,)):
             report = attrs.evolve(report, key=b"")
-        self._context.reports.take(self._ctx, self._session_id, report, arrived_at)
+        client = self._principal.traced_as
+        self._context.reports.take(self._ctx, self._session_id, report, arrived_at, client)
 
     def _keep_lease(self, lease: KeepLease) -> None:
         """Pass a lease to the keeper, if the client could renew it itself."""

@@ -17,7 +17,7 @@ from cluster.gateway.topics import NUMBER_MAX
 from cluster.management.control.actor_health import STUCK_S
 from cluster.management.control.forwarding import AnswerTopic, ask_member
 from cluster.management.control.overview import survey_of
-from cluster.management.control.story_problems import problems_of
+from cluster.management.control.story_problems import problems_of, record_fault
 from cluster.management.diagnosis.answers import ALIVE, Answer, SurveyedMember, ask_or_partial
 from cluster.management.diagnosis.node_answers import NodeAnswers
 from cluster.management.diagnosis.situation import Situation
@@ -44,6 +44,7 @@ class ProblemRecorder:
 
     async def review(self, samples: Sequence[Sample]) -> None:
         """Run the checks on this node's report and its recent samples, and record the problems."""
+        self._node.client_failures.flush()
         if samples[-1].seconds >= STEP_S + STUCK_S:
             return  # the whole process has just stalled, which makes its actors seem stuck
         node_id = self._node.node_id
@@ -54,6 +55,8 @@ class ProblemRecorder:
             return
         report = Answer.of(SurveyedMember(node_id, ""), "report", body, 0.0, 0.0)
         own = Situation.of(survey_of([report], None, {node_id: samples}))
+        for fault in own.faults:
+            record_fault(self._node.trace, fault["text"], fault["age_s"], is_active=True)
         if any(each.is_flooded for each in own.nodes):
             with suppress(ClusterError):  # then the problem is recorded without the client
                 top = await self._answer("large_writes", {}, TIMEOUT_S)

@@ -2,7 +2,7 @@
 
 A node runs the ordinary checks on its own report. Checks that need all nodes, such as headroom, are
 left out. So are those whose events are recorded as they happen, such as unreachable nodes,
-evictions and long scripts.
+evictions, long scripts and the failures of clients.
 
 `doctor` keeps reporting some problems for minutes, because it reads totals. The story needs their
 real end, so it records those only while new evidence arrives.
@@ -14,14 +14,16 @@ from typing import Final, TypeAlias
 
 import attrs
 
+from actors.tracing import TraceLog
 from cluster.core.telemetry.history import percentile
 from cluster.management.diagnosis.checks import diagnose
-from cluster.management.diagnosis.findings import Check
+from cluster.management.diagnosis.client_checks import failed_shares
+from cluster.management.diagnosis.findings import Check, named
 from cluster.management.diagnosis.node_answers import BUSY_SHARE, WINDOW, NodeAnswers
 from cluster.management.diagnosis.redis_checks import REFUSAL_CHECKS
 from cluster.management.diagnosis.setup_checks import check_setup
 from cluster.management.diagnosis.situation import DISTANT_S, SYNC_S_MAX, Situation
-from cluster.services.decisions import NodeProblem
+from cluster.services.decisions import NodeProblem, record_problem
 from cluster.services.vocabulary import ProblemCode
 
 _Evidence: TypeAlias = Callable[[NodeAnswers, NodeAnswers], bool]
@@ -72,7 +74,6 @@ _RULES: Final[dict[str, _Rule]] = {
     Check.REFUSALS: _Rule(
         ProblemCode.OVERLOADED, lambda _, now: any(x.shed for x in now.samples[-1:])
     ),
-    Check.REQUESTS: _Rule(ProblemCode.REQUESTS_FAIL, _grows("quorum_failures_total")),
     Check.LUA: _Rule(ProblemCode.NO_LUA, _grows("scripts_without_lua_total")),
     Check.CLOCKS: _Rule(ProblemCode.WRONG_CLOCK),
     Check.PLUGINS: _Rule(ProblemCode.PLUGIN_FAILS),
@@ -115,12 +116,21 @@ def problems_of(
             yield NodeProblem(problem, detail, actor=row["actor"], lasted_s=row["oldest_s"])
     for node in own.nodes:  # there is none if an essential actor does not answer
         yield from _disk_problems(own, node)
+        if _grows("quorum_failures_total")(before, node) and (seen := named(failed_shares(node))):
+            yield NodeProblem(ProblemCode.REQUESTS_FAIL, seen)
         setup = check_setup(attrs.evolve(own, nodes=[node, *peers]))
         for finding in (*diagnose(own.survey), *setup):
             rule = _RULES.get(finding.check)
             if rule and finding.word != "ok" and rule.is_current(before, node):
                 others = [each for each in finding.nodes if each != node.id]
                 yield NodeProblem(rule.problem, finding.seen, others)
+
+
+def record_fault(trace: TraceLog, text: str, age_s: float, *, is_active: bool) -> None:
+    """Record an injected fault. The story merges its records into one line."""
+    state = "active" if is_active else "ended"
+    found = NodeProblem(ProblemCode.INJECTED_FAULT, state, lasted_s=age_s, subject=text)
+    record_problem(trace, found)
 
 
 def _disk_problems(own: Situation, node: NodeAnswers) -> Iterator[NodeProblem]:

@@ -8,7 +8,10 @@ from cluster.management.diagnosis.node_answers import age_text
 from cluster.management.diagnosis.situation import Situation
 
 _PROBLEMS: Final = {
-    "stuck": ("is stuck", "save its /actors page and its log, then restart that node"),
+    "stuck": (
+        "is stuck",
+        "save its log and the output of hypercache actors, then restart that node",
+    ),
     "slow": ("is slow", "its log names the slow messages; look for large values and long scripts"),
     "crashed": ("has crashed", "its log has the traceback; repeated crashes make the node exit"),
 }

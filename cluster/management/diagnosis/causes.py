@@ -16,6 +16,16 @@ from cluster.parsing.values import host_of
 
 _FAILURES: Final = (Check.REQUESTS, Check.CLIENTS_WAIT)
 _ON_REQUEST_PATH: Final = ("failure_detector", "ordered", "peers", "peers/link", "replicator")
+_OF_NETWORK_FAULTS: Final = (
+    Check.LINKS, Check.MEMBERS, Check.PROBES, Check.DISTANCE, Check.BANDWIDTH, Check.CLIENTS,
+    Check.PACE,
+)  # fmt: skip
+_OF_FAULTS: Final = {
+    "freeze": (Check.ACTORS,),
+    "squeeze": (Check.ACTORS, Check.REFUSALS),
+    "lag": (Check.CPU, Check.STALLS, Check.PACE, Check.PROBES, Check.ACTORS),
+    "skew": (Check.CLOCKS,),
+}
 
 
 @attrs.frozen
@@ -39,14 +49,25 @@ def with_causes(situation: Situation, findings: Sequence[Finding]) -> list[Findi
     if (ordered := problems.get(Check.ORDERED)) and ordered.is_warning:  # else data is lost
         failures.append(ordered.check)
     roots: dict[str, str] = {}
-    sources = (_actor_rules, _outage_rules, _load_rules)
+    sources = (_fault_rules, _actor_rules, _outage_rules, _load_rules)
     for rule in (rule for rules in sources for rule in rules(situation, failures)):
         if rule.cause not in problems:
             continue
         for each in filter(rule.explains, problems.values()):
             if each.check not in roots.values():
                 roots.setdefault(each.check, roots.get(rule.cause, rule.cause))
+    for each in problems.values():
+        if each.caused_by:  # its check knows the cause
+            roots[each.check] = roots.get(each.caused_by, each.caused_by)
     return [attrs.evolve(each, caused_by=roots.get(each.check, "")) for each in findings]
+
+
+def _fault_rules(situation: Situation, _failures: Sequence[str]) -> Iterator[_Rule]:
+    """A drill explains only the symptoms of its own kind, at its own nodes, while these run."""
+    down = situation.that_are(Presence.DOWN)
+    for fault in situation.faults:
+        symptoms = _OF_FAULTS.get(fault["kind"], _OF_NETWORK_FAULTS)
+        yield _Rule(Check.FAULTS, symptoms, {*fault["nodes"]}.difference(down))
 
 
 def _actor_rules(situation: Situation, failures: Sequence[str]) -> Iterator[_Rule]:
@@ -90,8 +111,9 @@ def _outage_rules(situation: Situation, failures: Sequence[str]) -> Iterator[_Ru
     absent = {situation.address_of(each) for each in (*situation.missed, *situation.without_room)}
     if all(each.member.address in absent for each in situation.survey.unreachable):
         yield _Rule(Check.MEMBERS, (Check.TARGETS,))
-    yield _Rule(Check.MEMBERS, (Check.CLIENTS,), situation.without_room)
+    yield _Rule(Check.MEMBERS, (Check.CLIENTS, Check.ADMISSIONS), situation.without_room)
     yield _Rule(Check.READY, (Check.QUORUMS,))
+    yield _Rule(Check.QUORUMS, (Check.CONTENTION,))  # calls queue behind one that cannot finish
     yield _Rule(Check.CRASHES, failures)
     if situation.late_disks:  # their coordinators cannot answer either
         yield _Rule(Check.DISKS, (Check.CLIENTS, *failures))

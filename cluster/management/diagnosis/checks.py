@@ -7,7 +7,9 @@ from cluster.management.diagnosis.actor_checks import check_actors
 from cluster.management.diagnosis.advice import with_restarts
 from cluster.management.diagnosis.answers import Answer
 from cluster.management.diagnosis.causes import with_causes
+from cluster.management.diagnosis.client_checks import check_clients
 from cluster.management.diagnosis.data_checks import check_data
+from cluster.management.diagnosis.fault_checks import check_faults
 from cluster.management.diagnosis.findings import (
     WORDS,
     Check,
@@ -43,6 +45,7 @@ def diagnose(survey: Survey) -> list[Finding]:
 
 
 def _check_all(situation: Situation) -> Iterator[Finding]:
+    yield from check_faults(situation)
     yield from check_actors(situation)
     yield from check_plugins(situation)
     yield from check_outage(situation)
@@ -54,6 +57,7 @@ def _check_all(situation: Situation) -> Iterator[Finding]:
     yield from check_network(situation)
     yield _pace(situation)
     yield from check_load(situation)
+    yield from check_clients(situation)
     yield from check_traffic(situation)
     yield from check_redis(situation)
     yield from check_hosts(situation)

@@ -15,6 +15,7 @@ class Check(enum.StrEnum):
 
     ACCEPTS = "nodes accept connections"
     ACTORS = "actors are healthy"
+    ADMISSIONS = "connections are admitted"
     BANDWIDTH = "links have enough bandwidth"
     CERTIFICATES = "certificates last"
     CHANGE = "a change of the ring goes on"
@@ -24,20 +25,25 @@ class Check(enum.StrEnum):
     COMPARISONS = "copies are compared"
     CONNECTIONS = "there is room for connections"
     CONTAINERS = "nodes fit into their containers"
+    CONTENTION = "no calls fail by contention"
     CPU = "nodes are not overloaded"
     CRASHES = "nodes keep running"
+    DISCONNECTS = "clients stay connected"
     DISKS = "disks keep what nodes hold"
     DISTANCE = "nodes are close to each other"
     EVENT_OPTIONS = "one setting for keyspace events"
+    FAULTS = "no faults are injected"
     HEADROOM = "the others can take the load of a node"
     HINTS = "missed writes arrive"
     LARGE_WRITES = "large values are written sparingly"
     LINKS = "every member reaches every other"
+    LOGINS = "clients can log in"
     LUA = "scripts can run"
     MEMBERS = "members answer"
     OPTIONS = "nodes have the same options"
     ORDERED = "ordered databases"
     PACE = "nodes answer quickly"
+    PERMISSIONS = "clients have permission"
     PLUGINS = "plug-ins work"
     PROBES = "probes are answered in time"
     QUORUMS = "keys can be read and written"
@@ -114,6 +120,8 @@ class Survey:
     """The node that asked on behalf of its console; empty for `hypercache doctor`."""
     large_writes: Mapping[str, Mapping[str, Any]] = attrs.field(factory=dict)
     """By node id: its answer to `large_writes`, if it is flooded and the asker may know."""
+    failure_reasons: Mapping[str, Sequence[str]] = attrs.field(factory=dict)
+    """By `FailureKind`: the recent reasons and clients, latest first, if the asker may know."""
 
 
 def named(nodes: Iterable[str], between: str = "; ") -> str:

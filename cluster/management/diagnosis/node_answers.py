@@ -24,6 +24,8 @@ BUSY_SHARE: Final = 0.6
 """From this share of busy time on, a node itself may be the cause of slow answers."""
 FLOOD_BYTES_PER_S: Final = 5 << 20
 """From this rate on, large values are a notable part of the load of a node."""
+FAILURES_TOLD_S: Final = 600.0
+"""How long the failures of clients are reported."""
 WINDOW: Final = 3
 """Number of consecutive samples over which the load is averaged."""
 METRICS: Final = (
@@ -35,6 +37,9 @@ METRICS: Final = (
     "certificate_expiry_timestamp_seconds",
     "quorum_failures_total",
     "operations_total",
+    "ordered_transactions_total",
+    "client_failures_total",
+    "client_failure_timestamp_seconds",
     "refutations_total",
     "member_recent_crashes",
     "member_recent_late_probes",
@@ -189,6 +194,13 @@ class NodeAnswers:
         return _peak(
             [x.busy - x.cpu_s / x.seconds for x in self.samples if x.busy and x.cpu_s is not None]
         )
+
+    @property
+    def failure_ages_s(self) -> dict[str, float]:
+        """By `FailureKind`: how long ago a client last failed, if that was recently."""
+        times_s = self.by_label("client_failure_timestamp_seconds", "reason")
+        ages_s = {kind: self.status["wall_ms"] / 1000 - at_s for kind, at_s in times_s.items()}
+        return {kind: max(0.0, age_s) for kind, age_s in ages_s.items() if age_s < FAILURES_TOLD_S}
 
     @property
     def away(self) -> list[str]:

@@ -18,6 +18,7 @@ from cluster.client.control.answers import replicas_per_key
 from cluster.core.owners.memory_sizes import LARGER_FACTOR
 from cluster.core.telemetry.load import RECENT
 from cluster.core.values import quorum
+from cluster.management.active_faults import merged
 from cluster.management.diagnosis.answers import ALIVE, Answer
 from cluster.management.diagnosis.findings import Survey
 from cluster.management.diagnosis.late_probes import LatePlace, late_places
@@ -118,12 +119,21 @@ class Situation:
         return next((each.id for each in self.nodes if each.address == address), "")
 
     @property
+    def _statuses(self) -> list[Mapping[str, Any]]:
+        """All answers to `status`, including the partial ones of nodes with a stalled actor."""
+        return [
+            x.partial or x.body or {} for x in (*self.survey.unreachable, *self.survey.statuses)
+        ]
+
+    @property
     def actor_problems(self) -> dict[str, Sequence[Mapping[str, Any]]]:
         """The unhealthy actors of each node that has any."""
-        bodies = (
-            x.partial or x.body or {} for x in (*self.survey.unreachable, *self.survey.statuses)
-        )
-        return {x["node"]: x["actor_problems"] for x in bodies if x.get("actor_problems")}
+        return {x["node"]: x["actor_problems"] for x in self._statuses if x.get("actor_problems")}
+
+    @property
+    def faults(self) -> list[dict[str, Any]]:
+        """The injected faults that are in force."""
+        return merged(self._statuses)
 
     @property
     def with_ring(self) -> list[NodeAnswers]:

@@ -1,4 +1,4 @@
-"""Checks of `hypercache doctor` about requests and the work of nodes in the background.
+"""Checks of `hypercache doctor` about connections and the work of nodes in the background.
 
 They read counters, which begin when a node starts, so they see averages since then. What is wrong
 now shows in the other checks; these are warnings.
@@ -9,7 +9,6 @@ from typing import Final
 
 from cluster.management.diagnosis.advice import (
     MAKING_ROOM,
-    as_consequence,
     for_late_answers,
     for_load,
     when_settled,
@@ -20,8 +19,6 @@ from cluster.management.diagnosis.findings import Check, Finding, judged, named,
 from cluster.management.diagnosis.node_answers import BUSY_SHARE, NodeAnswers, age_text
 from cluster.management.diagnosis.situation import Situation
 
-FAILED_SHARE_MAX: Final = 0.01
-"""Share of all requests that may fail."""
 REFUTATIONS_MAX: Final = 12.0
 """How often an hour a node may have to refute that it is dead."""
 HINT_AGE_S_MAX: Final = 900.0
@@ -35,7 +32,6 @@ CONNECTIONS_SHARE_MAX: Final = 0.9
 def check_traffic(situation: Situation) -> Iterator[Finding]:
     """Run all checks of this module; at least one node must have answered."""
     nodes = situation.nodes
-    yield _failures(situation)
     yield _load(situation)
     yield from _stalls(situation)
     yield _suspicions(situation)
@@ -54,24 +50,6 @@ def _warning(
     return judged(
         check, named(seen), advice, well, headline=headline, passed=passed, is_warning=True
     )
-
-
-def _failures(situation: Situation) -> Finding:
-    """Check how many requests did not reach their level."""
-    seen = []
-    for node in situation.nodes:
-        failed = node.metric("quorum_failures_total")
-        attempts = node.metric("operations_total")
-        if failed > FAILED_SHARE_MAX * attempts:
-            seen.append(
-                f"{node.id}: {failed:.0f} of {attempts:.0f} attempts ended as Unavailable or "
-                f"Timeout since it started {age_text(node.uptime_s)} ago"
-            )
-    advice = "if these numbers keep growing, look for slow nodes; if not, the outage is over"
-    if situation.is_broken:
-        advice = as_consequence(situation)
-    well = "among those that nodes coordinate"
-    return _warning(Check.REQUESTS, seen, advice, well, "Requests have failed")
 
 
 def _load(situation: Situation) -> Finding:

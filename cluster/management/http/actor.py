@@ -7,7 +7,6 @@ client can connect from then on. A node that starts again in the same process ke
 """
 
 import socket
-from collections.abc import Callable
 from typing import Final, TypeAlias
 
 import trio
@@ -17,7 +16,7 @@ from actors import Behaviour, Context, Ref
 from cluster.core.telemetry.events import EventLog
 from cluster.core.telemetry.metrics import Registry
 from cluster.gateway.own_client import HttpDataClient
-from cluster.management.http.server.server import BACKLOG, CONNECTIONS_MAX, HttpServer
+from cluster.management.http.server.server import BACKLOG, CONNECTIONS_MAX, HttpServer, OnRefused
 from cluster.net.tcp.bind import open_port
 from cluster.net.tls.certificates import Certificates
 from cluster.services.messages.peers import MembersChanged, RepublishMembers
@@ -63,7 +62,7 @@ class HttpActor(Behaviour[MembersChanged]):
         registry: Registry,
         connections_max: int = CONNECTIONS_MAX,
         certificates: Certificates | None = None,
-        on_refused: Callable[[str], None] = lambda _: None,
+        on_refused: OnRefused = lambda *_: None,
     ) -> None:
         self._events: Final = events
         self._client: Final = client

@@ -31,7 +31,8 @@ from cluster.core.identity.identity_resolver import ANONYMOUS
 from cluster.core.messages.operations import FailureDetail
 from cluster.core.ring_keeper.ring_agreement import DECIDE_S
 from cluster.core.storage import record as records
-from cluster.core.telemetry.calls import Call
+from cluster.core.telemetry.calls import OK, Call
+from cluster.core.telemetry.client_failures import FailureKind, kind_of
 from cluster.core.telemetry.prometheus_text import CONTENT_TYPE
 from cluster.core.telemetry.spans import TRACE_ID_BYTES, context_of
 from cluster.errors import (
@@ -50,6 +51,7 @@ from cluster.errors import (
     Unavailable,
     ValueTooLarge,
     WrongValue,
+    reason_for_trace,
 )
 from cluster.gateway.access.access_control import Principal
 from cluster.gateway.access.host_check import is_embedded, is_opened
@@ -86,11 +88,12 @@ from cluster.management.http.principal import (
     keys_of,
     permission_for,
     principal_of_request,
+    remote_of,
 )
 from cluster.management.http.request import arguments_of, query_of, standing_clock
 from cluster.management.http.value_bodies import BYTES, JSON, MSGPACK, TEXT
 from cluster.net.throttled_log import ThrottledLog
-from cluster.services.call_records import note_call, record_call
+from cluster.services.call_records import RefusedConnections, note_call, record_call
 from cluster.services.node_context import NodeContext
 
 REQUESTS_MAX: Final = 32
@@ -207,6 +210,7 @@ def make_app(
     )
     routes = []
     log = ThrottledLog()
+    refused = None if node is None else RefusedConnections(node, "http")
     for endpoint in sorted(ENDPOINTS, key=lambda each: not each.has_key):  # tried in this order
         timeout_s = time_limit(endpoint.topic, control.timeout_s)
         if endpoint.is_data:
@@ -225,7 +229,10 @@ def make_app(
                     special_pages.get(endpoint.path) or pages.topic(endpoint, timeout_s)
                 )
             )
-        page = _answered(pages.guarded(endpoint, page), timeout_s, log)
+        page = pages.guarded(endpoint, page)
+        if refused is not None:
+            page = _noting_refusals(page, endpoint, refused)
+        page = _answered(page, timeout_s, log)
         if endpoint.path == "/healthz":  # does no work; a node that fails it is killed
             page = pages.healthz
         path = endpoint.path.replace("{key}", "{key:any}")
@@ -526,6 +533,9 @@ def _as_call(page: Page, name: str, node: NodeContext) -> Page:
             return
         principal: Principal | None = getattr(request.state, "principal", None)
         note_call(node, actor, call, call.ended, "" if principal is None else principal.remote)
+        if call.outcome != OK:
+            client = request.state.principal.traced_as
+            node.client_failures.add(kind_of(call), "http", call.reason, client)
 
     async def as_call(request: Request) -> ASGIApp:
         call = Call(name, now() - request.scope.get("unread_s", 0.0), chain=node.new_id())
@@ -552,6 +562,28 @@ def _as_call(page: Page, name: str, node: NodeContext) -> Page:
             return response
 
     return as_call
+
+
+def _noting_refusals(page: Page, endpoint: Endpoint, refused: RefusedConnections) -> Page:
+    """The page, recording the requests that access control refuses before they become calls.
+
+    Only applications and wrong credentials count: the console's first request has no token.
+    """
+    is_data = endpoint.is_data and CONSOLE_PATHS not in endpoint.path
+
+    async def noting(request: Request) -> ASGIApp:
+        try:
+            return await page(request)
+        except ClusterError as error:
+            principal: Principal | None = getattr(request.state, "principal", None)
+            if principal is None and (is_data or "authorization" in request.headers):
+                refused.record(str(error), remote_of(request), FailureKind.LOGIN)
+            elif principal and is_data and not hasattr(request.state, "chain"):
+                kind = FailureKind.PERMISSION if isinstance(error, Forbidden) else FailureKind.CALL
+                refused.record(reason_for_trace(error), principal.traced_as, kind)
+            raise
+
+    return noting
 
 
 def _answered(page: Page, timeout_s: float, log: ThrottledLog) -> Page:

@@ -38,9 +38,13 @@ async def principal_of_request(request: Request, access_control: AccessControl) 
     if token and scheme.lower() == BEARER and access_control.authority.is_open:
         raise Unauthorized(unchecked_token("this node"))
     names: tuple[str, ...] = request.scope.get("certificate_names", ())
+    return await access_control.principal_of(token.strip(), names, remote_of(request))
+
+
+def remote_of(request: Request) -> str:
+    """The client's address."""
     client = request.client
-    remote = "unknown" if client is None else format_address(client.host, client.port)
-    return await access_control.principal_of(token.strip(), names, remote)
+    return "unknown" if client is None else format_address(client.host, client.port)
 
 
 async def is_known(request: Request, access_control: AccessControl) -> bool:

@@ -10,13 +10,14 @@ import errno
 import io
 import os
 import socket
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable
 from typing import Final, NoReturn
 
 import trio
 
 from cluster.core.telemetry.metrics import Counter
 from cluster.net.forking import notify_after_fork
+from cluster.net.interface import TurnedAway
 from cluster.net.tcp.stream import TcpStream, take_over
 from cluster.net.throttled_log import ThrottledLog
 
@@ -37,9 +38,9 @@ in time. "stranger": anything else, mostly clients that do not speak websocket.
 """
 
 
-def turned_away() -> Mapping[str, Counter]:
+def turned_away() -> TurnedAway:
     """Return a new counter for each reason in `TURNED_AWAY`."""
-    return {reason: Counter() for reason in TURNED_AWAY}
+    return TurnedAway({reason: Counter() for reason in TURNED_AWAY})
 
 
 class _Port:

@@ -146,6 +146,7 @@ class WebSocketListener:
         opening = len(self._pending_handshakes)
         text = f"{self._open} connections are open here, {opening} of them opening: no room"
         self._log.say("full", f"{text}; refused {stream.remote}", peer=stream.remote)
+        self.turned_away.on_refused(f"the port is full: {text}", stream.remote)
         if self._is_crowded:
             stream.close()
         else:
@@ -188,6 +189,7 @@ class WebSocketListener:
             self.turned_away["silent" if opening.scope.cancelled_caught else "stranger"].value += 1
         if refusal is not None:
             self._on_error(tcp.remote, ProtocolError(refusal.reason))
+            self.turned_away.on_refused(refusal.reason, tcp.remote)
             await _turn_away(stream, refusal)
         return connection
 
@@ -202,6 +204,7 @@ class WebSocketListener:
         try:
             return await accepted(tcp, own.current.websocket, own.plain)
         except TlsFailed as error:
+            self.turned_away.on_refused(str(error), tcp.remote)
             raise ProtocolError(str(error)) from None
 
     def _connection(self, stream: "ByteStream") -> WebSocketConnection:

@@ -10,7 +10,7 @@ dial each other with `LinkTransport`, which uses trio-websocket.
 """
 
 import random
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from functools import cached_property
 from typing import TYPE_CHECKING, Final
@@ -26,6 +26,7 @@ from cluster.net.interface import (
     ConnectionLimits,
     Handler,
     OnError,
+    TurnedAway,
 )
 from cluster.net.nurseries import plain_nursery
 from cluster.net.tcp.dns import connect_to
@@ -36,7 +37,6 @@ from cluster.net.websocket.dialled_opening import ClientWebSocket
 from cluster.plugins import StreamTransport
 
 if TYPE_CHECKING:
-    from cluster.core.telemetry.metrics import Counter
     from cluster.net.plugged.streams import PluggedStreams
     from cluster.net.tls.certificates import Certificates
     from cluster.net.tls.plain_connections import PlainConnections
@@ -85,7 +85,7 @@ class WebSocketTransport:
         return WebSocketListener(self._limits, self._on_error, self._certificates, self._plugged)
 
     @property
-    def turned_away(self) -> "Mapping[str, Counter]":
+    def turned_away(self) -> TurnedAway:
         """Counters of connections that failed to open; see `Transport.turned_away`."""
         return self._listener.turned_away
 

@@ -22,16 +22,18 @@ from actors import Behaviour, Context, Reply
 from cluster.config.redis_ports import PortKind
 from cluster.core.identity.attempts import place_of
 from cluster.core.scheduling.shared_capacity import SharedCapacity
+from cluster.core.telemetry.client_failures import FailureKind
 from cluster.core.telemetry.metrics import Registry
 from cluster.gateway.access.access_control import Principal
 from cluster.gateway.access.client_slots import ClientSlots
 from cluster.gateway.own_client import OwnDriver
 from cluster.gateway.scheduling.arrivals import Arrivals, FirstBytes
 from cluster.gateway.topics import AnswerTopic
-from cluster.net.tcp.stream import TcpStream
+from cluster.net.tcp.stream import TcpStream, UntakenError
 from cluster.net.throttled_log import ThrottledLog
 from cluster.net.tls.certificates import Certificates
 from cluster.net.tls.session import TlsFailed
+from cluster.net.websocket.accepted_opening import WITH_TLS, WITHOUT_TLS
 from cluster.net.websocket.connection import KEPT_BYTES_MIN, REST_WITHIN_S
 from cluster.net.websocket.tls_accepting import accepted
 from cluster.redis.core.commands.answers import Problem, encoded
@@ -157,6 +159,7 @@ class RedisActor(Behaviour[ToRedisPort]):
         )
         self._room: Final = PipelineRoom(services.request_max, services.access_control.kept)
         self._services: Final = services
+        self._refused: Final = services.reports.log.refused
         self._transactions: Final = transactions
         self._activity: Final = services.reports.activity
         self._accepting: Final = trio.CancelScope()
@@ -333,7 +336,7 @@ class RedisActor(Behaviour[ToRedisPort]):
         try:
             if not self._admit(stranger):
                 outcome = "refused"
-                self._services.reports.log.refused.record(_AT_LIMIT)
+                self._refused.record(_AT_LIMIT, tcp.remote)
                 await _end(tcp, MAX_CLIENTS)
                 return
             self._open[number] = None
@@ -347,6 +350,7 @@ class RedisActor(Behaviour[ToRedisPort]):
         except* TlsFailed as failed:
             outcome = "refused"
             why = str(failed.exceptions[0])
+            self._refused.record(why, tcp.remote)
             self._log.say(why, f"resp: connection of {tcp.remote} ended: {why}", peer=tcp.remote)
         except* Exception as errors:  # noqa: BLE001 - whatever it is, it ends this connection only
             outcome = "failed"
@@ -367,7 +371,7 @@ class RedisActor(Behaviour[ToRedisPort]):
 
     def _send_away(self, stranger: _Stranger) -> None:
         self._outcomes[stranger.number] = "refused"
-        self._services.reports.log.refused.record(_AT_LIMIT)
+        self._refused.record(_AT_LIMIT, stranger.stream.remote)
         stranger.stream.close()
 
     async def _opened(self, tcp: RespStream) -> RespStream | None:
@@ -380,6 +384,7 @@ class RedisActor(Behaviour[ToRedisPort]):
             first = await tcp.receive_some(RECEIVE_BYTES)
             tcp.put_back(first)
             if own.plain is None and first and not first.startswith(_TLS_BEGINS):
+                self._refused.record(WITHOUT_TLS.reason, tcp.remote)
                 await _end(tcp, SPEAKS_TLS)
                 return None
             return await accepted(tcp, own.current.http, own.plain)
@@ -394,7 +399,7 @@ class RedisActor(Behaviour[ToRedisPort]):
         if refusal is None:
             self._strangers.leave(stranger)
             return None
-        self._services.reports.log.refused.record(refusal)
+        self._refused.record(refusal, client.remote)
         if client.principal is not None:
             self._places.take(client.number, client.principal)  # it keeps the place that it had
         return refusal
@@ -457,6 +462,8 @@ class RedisActor(Behaviour[ToRedisPort]):
                 _drop_tracebacks(overrun)
             except (trio.BrokenResourceError, trio.ClosedResourceError) as lost:
                 _drop_tracebacks(lost)
+                if isinstance(lost, UntakenError):
+                    self._note_end(client, "lost", str(lost))
                 if not pipeline.is_open() and number not in self._outcomes:  # else the node ends it
                     await self._note_dropped(connection, pipeline, [])
                 raise
@@ -468,6 +475,8 @@ class RedisActor(Behaviour[ToRedisPort]):
                 pipeline.close()
                 del self._answering[pipeline]
                 self._reply_if_drained()
+            if problem and number not in self._outcomes:
+                self._refused.record(problem, client.remote, FailureKind.DISCONNECT)
             if pipeline.is_reset:
                 self._outcomes.setdefault(number, "lost")
             await pipeline.stop()
@@ -502,6 +511,8 @@ class RedisActor(Behaviour[ToRedisPort]):
     def _note_end(self, client: RespClient, outcome: str, why: str) -> None:
         """Count and log that this node ends a connection."""
         self._outcomes[client.number] = outcome
+        if outcome != "given_up":  # then the client has left by itself
+            self._refused.record(why, client.remote, FailureKind.DISCONNECT)
         text = f"resp: connection of {client.remote} ended: {why}"
         self._log.say(outcome, text, peer=client.remote)
 
@@ -538,7 +549,10 @@ class RedisActor(Behaviour[ToRedisPort]):
             ):
                 data = await self._receive(client, pipeline)
                 may_be_tls = is_first and self._certificates is None  # later bytes may be a value
-                if not data or (may_be_tls and data.startswith(_TLS_BEGINS)):
+                if may_be_tls and data.startswith(_TLS_BEGINS):
+                    self._refused.record(WITH_TLS.reason, client.remote)
+                    break
+                if not data:
                     break
                 if len(data) == RECEIVE_BYTES:  # else the next read waits, and lets others run
                     await trio.lowlevel.checkpoint()
@@ -697,7 +711,7 @@ class RedisActor(Behaviour[ToRedisPort]):
                     problem = await self._execute(connection, pipeline, turns, parsed, len(data))
                     is_executing = False
                     if is_closed:
-                        raise trio.BrokenResourceError(
+                        raise UntakenError(
                             "other clients needed the memory held by a large command"
                         )
                     await turns.go_on(self._places.account_of(connection.call.client.number))

@@ -41,6 +41,7 @@ class RespClient:
         reads_own: whether the own copy of this node may answer its reads.
         name: which it has given to this connection.
         library: name and version of its library, if it has sent them.
+        login_refusal: why its last password was refused. Redis's own error does not say that.
         is_leaving: whether the connection ends with the answers so far.
         connected_at: when it connected.
         entered_at: the same, or when it gave up its identity by RESET.
@@ -71,6 +72,7 @@ class RespClient:
         self.reads_own = False
         self.name = b""
         self.library: dict[bytes, bytes] = {}
+        self.login_refusal = ""
         self.is_leaving = False
         self.entered_at = self.connected_at = trio.current_time()
         self.subscriptions: Final = subscriptions
@@ -130,14 +132,17 @@ class RespClient:
         access_control = self._access_control
         is_open, token = access_control.authority.is_open, password.decode(errors="replace")
         if token and is_open:
-            raise CommandError(f"WRONGPASS {unchecked_token('this node')}")
+            self.login_refusal = unchecked_token("this node")
+            raise CommandError(f"WRONGPASS {self.login_refusal}")
+        self.login_refusal = "the password is empty, or the user name is not that of its token"
         if not token and not is_open:
             raise CommandError(REFUSED)
         try:
             principal = await access_control.principal_of(
                 token, self._certificate_names, self.remote
             )
-        except Unauthorized:
+        except Unauthorized as error:
+            self.login_refusal = str(error)
             raise CommandError(REFUSED) from None
         if not is_open and user not in (DEFAULT_USER, principal.identity.name.encode()):
             raise CommandError(REFUSED)

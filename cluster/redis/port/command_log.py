@@ -29,6 +29,7 @@ from cluster.core.telemetry.calls import (
     Call,
     Step,
 )
+from cluster.core.telemetry.client_failures import FailureKind, kind_of
 from cluster.core.telemetry.hot_keys import HotKeys
 from cluster.core.telemetry.slow_requests import KEPT_KEYS_MAX, SlowRequest, SlowRequests
 from cluster.core.telemetry.spans import EndedSpan, SpanKind
@@ -73,7 +74,6 @@ _REASONS: Final = {
     "noauth": "the client has not authenticated",
     "noperm": "the client's identity lacks the permission for this command or key",
     "noscript": "the node does not know the script",
-    "wrongpass": "the client's user name or password is wrong",
     "wrongtype": "the key holds another type of value than the command needs",
     "error": "a command was answered with an error, whose text may quote keys or values",
     "lost": "the connection ended before the answer was sent",
@@ -151,7 +151,10 @@ class RunningCall:
                 if outcome or all(command.name != "CLIENT" for command in self.counts):
                     message, reason = self.last_error
                     # The cluster's last reason applies only if this answer quotes that error.
-                    self.fail(outcome or "error", reason if message in each else "")
+                    reason = reason if message in each else ""
+                    if outcome == "wrongpass":
+                        reason = self.client.login_refusal
+                    self.fail(outcome or "error", reason)
 
     def keys(self) -> Iterator[tuple[bytes, bool]]:
         """The full names of the keys in `commands`, each with whether it is written."""
@@ -331,8 +334,10 @@ class CommandLog:
         total = sum(counts.values())
         trace = self._trace
         busy_s = now - started - call.blocked_s
-        if busy_s >= 2 * GIVE_UP_MIN_S:
-            call.note_giving_up(now - started)
+        # The node may stall after it has replied, and the client is free to leave by then.
+        waited_s = (call.replied_at if call.replied_at > started else now) - started
+        if waited_s - call.blocked_s >= 2 * GIVE_UP_MIN_S:
+            call.note_giving_up(waited_s)
         for totals, times in counts.items():
             totals.calls += times
             totals.seconds += busy_s * times / total
@@ -390,6 +395,11 @@ class CommandLog:
         ended.key, ended.key_count = b"".join(keys[:1]), len(keys)
         ended.reason = call.reason if call.outcome else ""
         record_call(self._trace, self._path, ended, self.now())
+        if call.outcome:
+            is_explained = call.outcome == "error" and call.reason != _REASONS["error"]
+            kind = FailureKind.CALL if is_explained else kind_of(ended)
+            who = client.principal.traced_as if client.principal else client.remote
+            self.node.client_failures.add(kind, "resp", call.reason, who)
         if is_slow:
             self._listed += 1
             row = SlowRequest(

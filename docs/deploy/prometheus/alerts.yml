@@ -17,8 +17,10 @@ groups:
 
       - alert: HyperCacheRequestsFail
         expr: |
-          sum by (job) (rate(hypercache_dist_quorum_failures_total[5m]))
+          sum by (job) (rate(hypercache_dist_quorum_failures_total{op!="ordered"}[5m]))
             > 0.01 * sum by (job) (rate(hypercache_dist_operations_total[5m]))
+          or sum by (job) (rate(hypercache_dist_quorum_failures_total{op="ordered"}[5m]))
+            > 0.01 * sum by (job) (rate(hypercache_dist_ordered_transactions_total[5m]))
         for: 2m
         labels: {severity: critical}
         annotations:

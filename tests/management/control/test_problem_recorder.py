@@ -218,6 +218,19 @@ async def test_differing_options_are_named_until_the_node_restarts_without_them(
         assert "options_differ" not in [x["kind"] for x in await story(cluster, "--since", "12s")]
 
 
+@virtual()
+async def test_an_injected_fault_takes_one_line_from_its_start_to_its_end():
+    async with memory_cluster() as cluster:
+        trace, began_s = cluster["n1"].node.system.trace, now_s(cluster)
+        story_problems.record_fault(trace, "lag n1", 0, is_active=True)
+        await trio.sleep(8)
+        story_problems.record_fault(trace, "skew n1", 0, is_active=True)
+        story_problems.record_fault(trace, "lag n1", 8, is_active=False)
+        lag, skew = await rows_of(cluster, "injected_fault")
+    assert (lag["since_s"], lag["until_s"]) == pytest.approx((began_s, began_s + 8), abs=0.01)
+    assert (lag["detail"], skew["detail"]) == ("ended", "active")
+
+
 def report(without_quorum, uptime_s=5, state="alive"):
     status = {"ring": {"digest": "a"}, "partitions_without_quorum": without_quorum}
     ring = {"nodes": [{"id": "n2", "copies": 1}]}

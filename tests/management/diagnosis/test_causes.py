@@ -27,7 +27,13 @@ IDLE = minutes(1, busy=0.1, cpu_s=0.5, shed=0)
 def busy_machine(samples=STARVED, slow=("n2",), lag_s=0.4, **metrics):
     """Return a survey in which n2 has every symptom of a busy machine."""
     metrics |= {"loop_lag_seconds": timers(*[lag_s] * 20), "refutations_total": 99}
-    asked = seen_by("n2", metrics=[*metrics.items(), ("quorum_failures_total", 5)])
+    asked = seen_by(
+        "n2",
+        metrics=[
+            *metrics.items(),
+            ("quorum_failures_total", {"labels": {"op": "get"}, "value": 5}),
+        ],
+    )
     late = [{"labels": {"node": each}, "value": 20} for each in ("n1", "n3")]
     asked.stats[0].body["metrics"]["hypercache_dist_member_recent_late_probes"] = {"series": late}
     delayed = {

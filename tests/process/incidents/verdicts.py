@@ -30,7 +30,7 @@ ROUTINE = frozenset({
     "counts_as_in_sync", "copies_database",
 })  # fmt: skip
 """Codes that blame nobody."""
-FAILED_CALLS = frozenset({"requests succeed", "requests_fail"})
+FAILED_CALLS = frozenset({"requests succeed", "requests_fail", "client_call"})
 """Codes for nodes that saw calls fail, which need not be their fault."""
 SHORT_OF_CPU = frozenset(
     {

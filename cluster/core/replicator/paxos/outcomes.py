@@ -30,13 +30,13 @@ from cluster.core.storage import claims
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import HybridClock
 from cluster.core.storage.memory.watermarks import is_watermark
+from cluster.core.telemetry.client_failures import CONTENDED
 from cluster.core.types import Level
 
 _RETURN_A_RECORD: Final = frozenset((Act.TOUCH, Act.UPDATE, Act.INCREMENT, Act.COMMAND, Act.CLAIM))
 """Steps that return a record even when they write: the new record, or the command replies."""
 
 _UNKNOWN: Final = "it may or may not have taken effect: read it back before you do it again"
-_NOT_BEGUN: Final = "timed out due to contention on the same key: nothing was done, try again later"
 
 
 class StepOutcomes:
@@ -158,7 +158,7 @@ class StepOutcomes:
         if step.tried:  # an owner may have stored it as an ordinary write
             self._fail(step, FailureCode.TIMEOUT, _UNKNOWN)
         else:
-            self._fail(step, FailureCode.UNAVAILABLE, _NOT_BEGUN)
+            self._fail(step, FailureCode.UNAVAILABLE, CONTENDED)
 
     def time_out_proposed(self, proposal: Proposal, step: AtomicStep) -> None:
         """Fail a step that timed out in a proposal, naming the owners that did not answer."""

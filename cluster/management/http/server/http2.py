@@ -86,6 +86,10 @@ class _Connection:
         self._over = False
         self._lost: Disconnected | None = None
 
+    def note_untaken(self) -> None:
+        """Note that a response is given up, because the client does not read it."""
+        self._http_connection.is_untaken = True
+
     async def serve(self, received: bytes) -> None:
         """Announce the limits, then read and write until the connection ends."""
         self.h2.initiate_connection()
@@ -353,6 +357,7 @@ class _Http2Exchange:
                 connection.flush()
                 await connection.window.park()
             return window
+        connection.note_untaken()
         raise Disconnected(f"the client accepted no bytes for {UNTAKEN_S:g} s")
 
     def _acknowledge(self) -> None:

@@ -9,7 +9,7 @@ import trio
 
 from cluster.net.addresses import parse_address
 from cluster.net.tcp.counters import unread_s
-from cluster.net.tcp.stream import TcpStream
+from cluster.net.tcp.stream import TcpStream, UntakenError
 from cluster.net.tls.certificates import Certificates
 from cluster.net.tls.stream import ByteStream
 from cluster.net.websocket.tls_accepting import accepted
@@ -70,6 +70,8 @@ class HttpConnection:
         self._answered_at = self._sent_at = -math.inf
         self.is_held_up = False
         self.may_half_close = True
+        self.is_untaken = False
+        """Whether a response was given up, because the client did not read it."""
         self._tcp: Final = stream
         self._stream: ByteStream = stream
         self._certificates: Final = certificates
@@ -159,6 +161,7 @@ class HttpConnection:
         try:
             await self._stream.send_all(data)
         except trio.BrokenResourceError as error:
+            self.is_untaken |= isinstance(error, UntakenError)
             raise Disconnected(str(error)) from None
 
     @property

@@ -15,7 +15,7 @@ import contextlib
 import math
 import socket
 from collections.abc import Callable, Collection, Sequence
-from typing import Final
+from typing import Final, TypeAlias
 
 import trio
 from loguru import logger
@@ -24,6 +24,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from cluster.core.identity.attempts import place_of
 from cluster.core.scheduling.shared_capacity import SharedCapacity
+from cluster.core.telemetry.client_failures import FailureKind
 from cluster.core.telemetry.metrics import Registry
 from cluster.management.http.server.goaway import PREFACE
 from cluster.management.http.server.http1 import serve_http1
@@ -61,6 +62,9 @@ BACKLOG: Final = 128
 """Most connections that the system queues until they are accepted."""
 _TOO_MANY: Final = 429
 
+OnRefused: TypeAlias = Callable[[str, str, FailureKind], None]
+"""Takes the reason, the client's address, and the kind of failure."""
+
 
 class HttpServer:
     """Serves one application. Runs once.
@@ -73,7 +77,7 @@ class HttpServer:
             never more than `connections_max` more.
         certificates: TLS of the connections; None serves without TLS.
         checks: paths that are served to refused connections, too.
-        on_refused: called with the reason for each request that is refused for lack of room.
+        on_refused: called for each client that is refused or disconnected before it is answered.
     """
 
     def __init__(
@@ -84,7 +88,7 @@ class HttpServer:
         certificates: Certificates | None = None,
         checks: Collection[str] = (),
         *,
-        on_refused: Callable[[str], None] = lambda _: None,
+        on_refused: OnRefused = lambda *_: None,
     ) -> None:
         self._on_refused: Final = on_refused
         self._app: Final = app
@@ -201,6 +205,7 @@ class HttpServer:
         except* TlsFailed as failed:
             outcome = "refused"
             why = str(failed.exceptions[0])
+            self._on_refused(why, http_connection.remote, FailureKind.CONNECTION)
             text = f"http: connection of {http_connection.remote} ended: {why}"
             self._log.say(why, text, peer=http_connection.remote)
         except* Exception as errors:  # noqa: BLE001 - whatever it is, it ends this connection only
@@ -210,6 +215,9 @@ class HttpServer:
             )
             self._log.say("failed", text, errors, peer=http_connection.remote)
         finally:
+            if http_connection.is_untaken:
+                why = f"it accepted no bytes of a response for {UNTAKEN_S:g} s"
+                self._on_refused(why, http_connection.remote, FailureKind.DISCONNECT)
             self._ended.labels(outcome).add()
             self._served_at = max(self._served_at, http_connection.idle_since)
             del self._connections[http_connection]
@@ -235,6 +243,7 @@ class HttpServer:
         if received.startswith(TLS_BEGINS):  # it is answered like every client that speaks no HTTP
             text = f"http: {http_connection.remote} was refused: {WITH_TLS.reason}"
             self._log.say("TLS", text, peer=http_connection.remote)
+            self._on_refused(WITH_TLS.reason, http_connection.remote, FailureKind.CONNECTION)
         if not quiet.cancelled_caught:
             serve = serve_http2 if received.startswith(PREFACE) else serve_http1
             await serve(http_connection, app, received)
@@ -253,7 +262,7 @@ class HttpServer:
         async def app(scope: Scope, receive: Receive, send: Send) -> None:
             answer = self._app if scope["path"] in self._checks else refusal
             if answer is refusal:
-                self._on_refused(words)
+                self._on_refused(words, http_connection.remote, FailureKind.CONNECTION)
             await answer(scope, receive, send)
 
         with trio.move_on_after(REFUSAL_S):

@@ -181,7 +181,7 @@ class AnswerWriter:
         async with self._kept.keeping(self._call.client.tenant(), needed_bytes) as scope:
             yield
         if scope.cancelled_caught:
-            raise trio.BrokenResourceError(SLOW)
+            raise UntakenError(SLOW)
 
     @contextmanager
     def reservation(self, size_bytes: int = 0) -> Iterator[Reservation]:
@@ -195,14 +195,14 @@ class AnswerWriter:
         tenant = self._call.client.tenant()
         with trio.CancelScope() as scope, self._kept.making(tenant, scope) as reservation:
             if size_bytes and not reservation.grow(min(size_bytes, self.answer_bytes_max)):
-                raise trio.BrokenResourceError("other replies are using all available memory")
+                raise UntakenError("other replies are using all available memory")
             self._reservation = reservation
             try:
                 yield reservation
             finally:
                 self._reservation = None
         if scope.cancelled_caught:
-            raise trio.BrokenResourceError(SLOW)
+            raise UntakenError(SLOW)
 
     # ------------------------------------------------------------------ sending
 

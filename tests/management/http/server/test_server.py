@@ -586,7 +586,7 @@ async def test_the_connection_that_was_idle_for_longest_makes_room():
 
 async def test_connections_are_bounded_and_the_idle_ones_make_room():
     reasons = []
-    async with serving(connections_max=2, on_refused=reasons.append) as served:
+    async with serving(connections_max=2, on_refused=lambda why, *_: reasons.append(why)) as served:
         async with await dial(served) as idle, await dial(served) as busy:
             await idle.send_all(request("/refuse"))
             assert await idle.receive_some()

@@ -81,6 +81,20 @@ async def test_a_call_whose_client_gave_up_behind_a_stuck_actor_has_failed(count
 
 
 @virtual()
+async def test_a_stall_after_the_reply_does_not_fail_the_call():
+    async with redis_cluster(1) as cluster:
+        client = await talker(cluster)
+        log, call = client.services.reports.log, client.connection.call
+        log.add(call, [(b"GET", b"k")])
+        await trio.sleep(0.001)
+        call.replied_at = trio.current_time()
+        await trio.sleep(0.5)
+        with patch.object(command_log, "counters_of", return_value=TcpCounters(closed_after_s=0.1)):
+            log.end(call)
+        assert failed(cluster) == []
+
+
+@virtual()
 async def test_a_call_that_is_never_answered_is_recorded_when_the_node_stops():
     async with redis_cluster(1) as cluster:
         client = await talker(cluster)
