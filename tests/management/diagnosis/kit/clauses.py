@@ -37,7 +37,7 @@ CLAUSES = {
         "relieve_disks"
     ),
     r"fix the crashes of (.*): check the end of the log.*": "end_crashes",
-    r"check (\w+): save its log and the output of hypercache actors, then restart that node \(.*": "end_stall",
+    r"check (\w+): save its log and .* actors, then restart that node \(.*": "end_stall",
     r"nodes refuse each other: give (.*) the secret of .*": "correct_secret",
     r"if this persists, give .* in the secret_file .*": None,
     r"look for packet loss, .* or a lack of bandwidth (?:at|between) (.*)": "end_delays",
