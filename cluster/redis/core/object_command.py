@@ -1,7 +1,7 @@
 """OBJECT: what can be said about the way in which a value is stored.
 
 Programs ask for the encoding to learn whether a value is still small. So it is the one that Redis
-7.2 with its default settings would choose if the value were written anew.
+7.4 with its default settings would choose if the value were written anew.
 """
 
 from collections.abc import Iterable
@@ -47,7 +47,8 @@ def _encoding(cell: Value) -> bytes:
         case "hash":
             fields = cell.members(Hash)
             is_small = len(fields) <= _PACKED_FIELDS and _are_short(chain(fields, fields.values()))
-            return b"listpack" if is_small else b"hashtable"
+            compact = b"listpackex" if cell.field_expiry_ms else b"listpack"
+            return compact if is_small else b"hashtable"
         case "set":
             return _set_encoding(cell)
         case "zset":

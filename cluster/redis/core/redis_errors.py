@@ -1,4 +1,4 @@
-"""The errors that Redis 7.2 gives, too. A node's every other error counts as a refusal.
+"""The errors that Redis gives, too. A node's every other error counts as a refusal.
 
 A command that answers with one of these texts promises that Redis refuses the same call. For an
 option or a size that only nodes lack, write an error in other words.
@@ -30,7 +30,7 @@ _STARTS: Final = (
     # keys, strings and bits
     "no such key",
     "source and destination objects are the same",
-    "invalid expire time in",
+    "invalid expire time",
     "Unsupported option",
     "NX and XX, GT or LT options",
     "GT and LT options",
@@ -55,6 +55,19 @@ _STARTS: Final = (
     "resulting score is not a number",
     "min or max ",
     "weight value is not a float",
+    "NOVALUES option can only be used",
+    # hash fields
+    "FIELDS ",
+    "Mandatory argument FIELDS",
+    "missing FIELDS argument",
+    "missing expire time",
+    "Number of fields must be",
+    "invalid number of fields",
+    "Parameter `numFields`",
+    "The `numfields` parameter",
+    "Multiple condition flags",
+    "Only one of ",
+    "unknown argument: ",
     # streams
     "Invalid stream ID",
     "invalid start ID",
@@ -64,7 +77,7 @@ _STARTS: Final = (
     "The MAXLEN argument",
     "The LIMIT argument",
     "The XGROUP subcommand requires",
-    "The $ ID is meaningless",
+    *(f"The {sign} ID is meaningless" for sign in "$+"),
     "Missing GROUP option",
     "Unbalanced '",
     "value for ENTRIESREAD",
@@ -98,6 +111,7 @@ _STARTS: Final = (
     "Unknown client type",
     "client-id should be greater",
     "Invalid client ID",
+    "maxage ",
     "CONFIG SET failed",
     "No such client",
     "No such master",

@@ -20,6 +20,7 @@ from cluster.core.messages.operations import Effect
 from cluster.core.telemetry.metrics import OTHER
 from cluster.redis.core.commands.answers import LIMIT_OPTIONS, ErrorCause, Problem
 from cluster.redis.core.commands.calls import DISCARDED
+from cluster.redis.core.commands.cell import NEWER_OPTION
 from cluster.redis.core.commands.table import COMMANDS, Trait, words_with
 from cluster.redis.core.redis_errors import is_error_of_redis
 
@@ -66,7 +67,8 @@ _REASONS: Final = {
     **dict.fromkeys(LIMIT_OPTIONS, RefusalReason.TOO_LARGE),
 }
 """Errors with other causes are no refusals. Outages have their own metrics and checks."""
-_NAME: Final = re.compile(r"[a-z][a-z._-]{1,23}(\|[a-z_-]{1,23})?")
+_NAME: Final = re.compile(r"[a-z][a-z._-]{1,23}(\|[a-z][a-z0-9_-]{0,22})?")
+_NEWER_OPTION: Final = re.compile(NEWER_OPTION.format(r"(\w+)"))
 _WITH_SUBCOMMANDS: Final = words_with(Trait.SUBCOMMANDS)
 _PROBES: Final = frozenset(
     ("client|capa", "client|maint_notifications", "cluster", "latency", "module")
@@ -80,7 +82,8 @@ class RefusedCommand:
 
     Attributes:
         reason: chooses the advice.
-        name: of the command; `OTHER` for a word that does not look like one, and may be a secret.
+        name: of the command, with its subcommand or refused option; `OTHER` for a word that does
+            not look like one, and may be a secret.
         option: that sets the limit which it has met; empty if there is none.
     """
 
@@ -100,6 +103,8 @@ def refusal_of(words: Sequence[bytes], error: Problem) -> RefusedCommand | None:
             return None
         has_subcommand = words[0].lower() in _WITH_SUBCOMMANDS
     named = words[:2] if has_subcommand else words[:1]
+    if newer := _NEWER_OPTION.match(error):
+        named = [words[0], newer[1].encode()]
     name = b"|".join(word[:ERROR_CHARS_MAX] for word in named).lower().decode("latin-1")
     if name in _PROBES:
         return None

@@ -13,6 +13,7 @@ from cluster.core.identity.identity import Scope
 from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.core.reserved_keys import DATABASES
 from cluster.core.storage.clock import STAMP_BYTES
+from cluster.core.storage.integers import INTEGER_MIN
 from cluster.core.storage.record import EXPIRY_BYTES
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
 from cluster.errors import ClusterError, Effect
@@ -27,7 +28,14 @@ from cluster.redis.core.commands.answers import (
     Problem,
     Written,
 )
-from cluster.redis.core.commands.cell import SYNTAX, CommandError, KeyCell, cell_of, integer
+from cluster.redis.core.commands.cell import (
+    SYNTAX,
+    CommandError,
+    KeyCell,
+    cell_of,
+    integer,
+    integer_from,
+)
 from cluster.redis.core.commands.patterns import glob
 from cluster.redis.core.commands.scans import cursor_in, scan_options
 from cluster.redis.core.commands.syntax import check_flush, measured_key, wrong_subcommand
@@ -242,6 +250,11 @@ def _filtered(clients: list[RespClient], option: bytes, value: bytes) -> list[Re
         return [each for each in clients if each.remote.encode() == value]
     if option == b"user":
         return [each for each in clients if (each.user.encode() or DEFAULT_USER) == value]
+    if option == b"maxage":
+        age_s = integer_from(INTEGER_MIN, value, "ERR maxage is not an integer or out of range")
+        if age_s <= 0:
+            raise CommandError("ERR maxage should be greater than 0")
+        return [each for each in clients if trio.current_time() - each.connected_at >= age_s]
     if option == b"laddr":
         raise CommandError("ERR CLIENT KILL does not support the LADDR filter")
     raise CommandError(SYNTAX)
@@ -340,7 +353,7 @@ def _shown(word: bytes) -> str:
 async def _scan(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
     """SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]."""
     cursor = cursor_in(arguments[0])
-    options = scan_options(arguments[1:])
+    options = scan_options(arguments[1:], b"TYPE")
     wanted = cursor, min(options.count, LISTED_KEYS_MAX), options.pattern
     page = await services.keyspace.page(client.database, client.identity, *wanted)
     keys = await matching(page.keys, options.pattern)

@@ -7,7 +7,7 @@ that grows stays one for the SDK, and a string stays a string while it is valid 
 
 import random
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from contextlib import suppress
 from decimal import Decimal, InvalidOperation
 from typing import Final, TypeAlias
@@ -37,6 +37,7 @@ from cluster.redis.core.commands.packed import (
 WRONG_TYPE: Final = "WRONGTYPE Operation against a key holding the wrong kind of value"
 NOT_INTEGER: Final = "ERR value is not an integer or out of range"
 SYNTAX: Final = "ERR syntax error"
+NEWER_OPTION: Final = "ERR the option {} of Redis 8 is not supported"
 UNUSUAL_FLOAT: Final = "ERR value is not a decimal number within the supported range"
 TOO_LONG: Final = Problem(
     "ERR string exceeds maximum allowed size (proto-max-bulk-len)",
@@ -109,6 +110,8 @@ class KeyCell:
         handled: members that commands have sorted or returned so far.
     """
 
+    field_expiry_ms = 0
+    """The earliest expiry among the fields of its hash. Only ordered databases have any."""
     _body: bytes | None
     expiry_ms: int
     wall_ms: int
@@ -365,6 +368,12 @@ def integer_from(minimum: int, string: bytes, error: str) -> int:
         if (number := integer(string)) >= minimum:
             return number
     raise CommandError(error)
+
+
+def refuse_newer(word: bytes, options: Container[bytes]) -> None:
+    """Raise `CommandError` if a word is one of these options, which only Redis 8 has."""
+    if word.upper() in options:
+        raise CommandError(NEWER_OPTION.format(word.upper().decode()))
 
 
 def no_float(string: bytes, error: str) -> CommandError:

@@ -1,6 +1,6 @@
 """Commands on any key: whether it exists, its type, and when it expires."""
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from typing import Final
 
 from cluster.core.storage.integers import INTEGER_MAX, INTEGER_MIN
@@ -10,7 +10,7 @@ from cluster.redis.core.commands.cell import CommandError, integer
 from cluster.redis.core.commands.interface import Value
 
 _MS_PER_S: Final = 1000
-_UNITS: Final = {
+UNITS: Final = {
     b"EX": (_MS_PER_S, True),
     b"PX": (1, True),
     b"EXAT": (_MS_PER_S, False),
@@ -26,7 +26,7 @@ NEVER: Final = -1
 
 def expiry_option(word: bytes) -> bool:
     """Whether a word says in which unit a time to live follows."""
-    return word in _UNITS
+    return word in UNITS
 
 
 def expiry_of(cell: Value, unit: bytes, text: bytes, command: str) -> int:
@@ -47,7 +47,7 @@ def _moment(cell: Value, unit: bytes, time: int, command: str) -> int:
 
     A later time than clocks can show becomes the latest.
     """
-    ms, is_from_now = _UNITS[unit]
+    ms, is_from_now = UNITS[unit]
     moment = time * ms + (cell.wall_ms if is_from_now else 0)
     if moment > INTEGER_MAX or time * ms < INTEGER_MIN:
         raise CommandError(INVALID_TIME.format(command))
@@ -83,28 +83,32 @@ def _expire(cell: Value, arguments: Sequence[bytes], unit: bytes, command: str) 
         if expiry_ms <= cell.wall_ms:
             cell.end()  # as a delete, it ends a claim
         return 0
-    old_expiry_ms = cell.expiry_ms
-    if (
-        ("NX" in options and old_expiry_ms)
-        or ("XX" in options and not old_expiry_ms)
-        or ("GT" in options and (not old_expiry_ms or expiry_ms <= old_expiry_ms))
-        or ("LT" in options and old_expiry_ms and expiry_ms >= old_expiry_ms)
-    ):
+    if options and not allows(options, cell.expiry_ms, expiry_ms):
         return 0
     cell.expire_at(max(1, expiry_ms))  # 0 would mean never
     return 1
 
 
-def _options(words: Sequence[bytes]) -> set[str]:
-    options = {word.upper().decode("latin-1") for word in words}
-    unknown = options - {"NX", "XX", "GT", "LT"}
+def allows(options: Container[bytes], old_ms: int, new_ms: int) -> bool:
+    """Whether NX, XX, GT and LT let a new expiry replace an old one, which is 0 for never."""
+    return not (
+        (b"NX" in options and old_ms)
+        or (b"XX" in options and not old_ms)
+        or (b"GT" in options and (not old_ms or new_ms <= old_ms))
+        or (b"LT" in options and old_ms and new_ms >= old_ms)
+    )
+
+
+def _options(words: Sequence[bytes]) -> set[bytes]:
+    options = {word.upper() for word in words}
+    unknown = options - {b"NX", b"XX", b"GT", b"LT"}
     if unknown:
-        word = next(word for word in words if word.upper().decode("latin-1") in unknown)
+        word = next(word for word in words if word.upper() in unknown)
         raise CommandError(f"ERR Unsupported option {word.decode(errors='replace')}")
-    if "NX" in options and len(options) > 1:
+    if b"NX" in options and len(options) > 1:
         text = "NX and XX, GT or LT options at the same time are not compatible"
         raise CommandError(f"ERR {text}")
-    if {"GT", "LT"} <= options:
+    if {b"GT", b"LT"} <= options:
         raise CommandError("ERR GT and LT options at the same time are not compatible")
     return options
 

@@ -12,6 +12,7 @@ from cluster.redis.core.commands.cell import (
     CommandError,
     count_in,
     integer,
+    integer_from,
 )
 from cluster.redis.core.commands.interface import Named, Value
 from cluster.redis.core.commands.packed import Hash, Set
@@ -111,6 +112,26 @@ def hgetall(cell: Value, _: Sequence[bytes]) -> Answer:
 def hdel(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """HDEL key field [field ...]."""
     return without(cell, cell.members(Hash), arguments)
+
+
+def fields_in(arguments: Sequence[bytes]) -> Sequence[bytes]:
+    """Read `FIELDS numfields field [field ...]`; raises `CommandError`."""
+    if arguments[0].upper() != b"FIELDS":
+        raise CommandError("ERR Mandatory argument FIELDS is missing or not at the right position")
+    count = integer_from(1, arguments[1], "ERR Number of fields must be a positive integer")
+    if count != len(arguments[2:]):
+        raise CommandError("ERR The `numfields` parameter must match the number of arguments")
+    return arguments[2:]
+
+
+def hgetdel(cell: Value, arguments: Sequence[bytes]) -> Answer:
+    """HGETDEL key FIELDS numfields field [field ...]."""
+    fields = cell.members(Hash)
+    names = fields_in(arguments)
+    found = fields.among(names)
+    values = {name: found[name] for name in names if name in found}
+    without(cell, fields, [*values])
+    return [values.pop(name, None) for name in names]
 
 
 def hexists(cell: Value, arguments: Sequence[bytes]) -> Answer:

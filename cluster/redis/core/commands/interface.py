@@ -104,6 +104,7 @@ class Value(Protocol):
     """The value and the expiry of one key; `KeyCell` explains each part."""
 
     expiry_ms: int
+    field_expiry_ms: int
     wall_ms: int
     value_max: int
     handled: int

@@ -23,11 +23,13 @@ class ScanOptions:
         count: about how many names it looks at.
         pattern: that they have to match.
         type_name: of the keys, in small letters; None: any.
+        has_values: whether the fields of a hash come with their values.
     """
 
     count: int
     pattern: bytes
     type_name: bytes | None
+    has_values: bool
 
 
 def cursor_in(text: bytes) -> int:
@@ -39,24 +41,32 @@ def cursor_in(text: bytes) -> int:
     return int(text)
 
 
-def scan_options(words: Sequence[bytes], *, has_type: bool = True) -> ScanOptions:
-    """Read the arguments after the cursor; raises `CommandError` if they are wrong."""
-    given = {word.upper(): value for word, value in zip(words[::2], words[1::2], strict=False)}
-    kind = given.pop(b"TYPE", None) if has_type else None
-    if len(words) % 2 or not given.keys() <= {b"MATCH", b"COUNT"}:
-        raise CommandError(SYNTAX)
+def scan_options(words: Sequence[bytes], *own: bytes) -> ScanOptions:
+    """Read the arguments after the cursor; raises `CommandError` if they are wrong.
+
+    `own` is the option that the command has besides MATCH and COUNT, if any.
+    """
+    given, rest = dict[bytes, bytes](), iter(words)
+    for option in map(bytes.upper, rest):
+        if option == b"NOVALUES" and option not in own:
+            raise CommandError("ERR NOVALUES option can only be used in HSCAN")
+        value = b"" if option == b"NOVALUES" else next(rest, None)
+        if value is None or option not in (b"MATCH", b"COUNT", *own):
+            raise CommandError(SYNTAX)
+        given[option] = value
+    kind = given.get(b"TYPE")
     count = integer(given.get(b"COUNT", b"10"))
     if count < 1:
         raise CommandError(SYNTAX)
-    return ScanOptions(count, given.get(b"MATCH", b"*"), kind and kind.lower())
+    return ScanOptions(
+        count, given.get(b"MATCH", b"*"), kind and kind.lower(), b"NOVALUES" not in given
+    )
 
 
 def hscan(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES]."""
-    has_values = [word.upper() for word in arguments[-1:]] != [b"NOVALUES"]
-    options = arguments[1:] if has_values else arguments[1:-1]
-    cursor, items = _page(cursor_in(arguments[0]), cell.members(Hash), options)
-    if has_values:
+    cursor, items = _page(cursor_in(arguments[0]), cell.members(Hash), arguments[1:], b"NOVALUES")
+    if items and scan_options(arguments[1:], b"NOVALUES").has_values:
         return [cursor, [word for pair in items for word in pair]]
     return [cursor, [field for field, _ in items]]
 
@@ -74,12 +84,12 @@ def zscan(cell: Value, arguments: Sequence[bytes]) -> Answer:
 
 
 def _page[V](
-    cursor: int, members: Named[V], words: Sequence[bytes]
+    cursor: int, members: Named[V], words: Sequence[bytes], *own: bytes
 ) -> tuple[bytes, list[tuple[bytes, V]]]:
     """The next cursor, and the items of this page that match."""
     if not members:  # Redis does not read the options then
         return b"0", []
-    options = scan_options(words, has_type=False)
+    options = scan_options(words, *own)
     after, items = members.page(cursor, options.count)
     if options.pattern == b"*":
         return b"%d" % after, list(items)

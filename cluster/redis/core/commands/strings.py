@@ -13,6 +13,7 @@ from cluster.redis.core.commands.cell import (
     CommandError,
     integer,
     long_double_in,
+    refuse_newer,
 )
 from cluster.redis.core.commands.expiry import expiry_of, expiry_option
 from cluster.redis.core.commands.interface import Value
@@ -50,6 +51,7 @@ def set_(cell: Value, arguments: Sequence[bytes]) -> Answer:
             at += 1
             time = word, options[at]
         else:
+            refuse_newer(word, (b"IFEQ", b"IFNE", b"IFDEQ", b"IFDNE"))
             raise CommandError(SYNTAX)
         at += 1
     expiry_ms = 0 if time is None else expiry_of(cell, *time, "set")

@@ -355,6 +355,8 @@ _MOVES: Final = "write denyoom blocking"
 _READ: Final = "readonly fast"
 _WRITE: Final = "write denyoom fast"
 _ENDS: Final = "write fast"
+_FIELDS: Final = "FIELDS numfields field [field ...]"
+_TIMES: Final = "EX seconds | PX ms | EXAT time | PXAT time-ms"
 
 _ROWS: Final[Mapping[str, Sequence[RedisCommand]]] = {
     "string": (
@@ -524,8 +526,29 @@ _ROWS: Final[Mapping[str, Sequence[RedisCommand]]] = {
              4, hashes.hincrbyfloat, "adds to the number in a field", _WRITE, Trait.COMPUTES),
         _key("hrandfield key [count [WITHVALUES]]",
              -2, hashes.hrandfield, "returns random fields", "readonly", Trait.PICKS),
-        _key("hscan key cursor [MATCH pattern] [COUNT count]",
+        _key("hscan key cursor [MATCH pattern] [COUNT count] [NOVALUES]",
              -3, scans.hscan, "iterates over fields", "readonly"),
+        _key(f"hgetdel key {_FIELDS}",
+             -5, hashes.hgetdel, "removes fields, returns their values", _ENDS,
+             Trait.ANSWERS_VALUE),
+        _ordered(f"hgetex key [{_TIMES} | PERSIST] {_FIELDS}",
+                 -5, 1, "returns values and changes their expiry", _ENDS),
+        _ordered(f"hsetex key [FNX | FXX] [{_TIMES} | KEEPTTL] FIELDS numfields field value "
+                 "[field value ...]",
+                 -6, 1, "sets fields, with optional conditions and expiry", _WRITE),
+        _ordered(f"hexpire key seconds [NX | XX | GT | LT] {_FIELDS}",
+                 -6, 1, "sets the time to live of fields", _ENDS),
+        _ordered(f"hpexpire key milliseconds [NX | XX | GT | LT] {_FIELDS}",
+                 -6, 1, "`HEXPIRE` in milliseconds", _ENDS),
+        _ordered(f"hexpireat key time [NX | XX | GT | LT] {_FIELDS}",
+                 -6, 1, "sets when fields expire", _ENDS),
+        _ordered(f"hpexpireat key time-ms [NX | XX | GT | LT] {_FIELDS}",
+                 -6, 1, "`HEXPIREAT` in milliseconds", _ENDS),
+        _ordered(f"hpersist key {_FIELDS}", -5, 1, "removes the expiry of fields", _ENDS),
+        _ordered(f"httl key {_FIELDS}", -5, 1, "returns the TTL of fields in seconds", _READ),
+        _ordered(f"hpttl key {_FIELDS}", -5, 1, "`HTTL` in milliseconds", _READ),
+        _ordered(f"hexpiretime key {_FIELDS}", -5, 1, "returns when fields expire", _READ),
+        _ordered(f"hpexpiretime key {_FIELDS}", -5, 1, "`HEXPIRETIME` in milliseconds", _READ),
     ),
     "set": (
         _key("sadd key member [member ...]", -3, hashes.sadd, "adds members", _WRITE,

@@ -191,7 +191,7 @@ local redis = noting_missing('redis', {
   replicate_commands = function() return true end,
   log = function() end,
   LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
-  REDIS_VERSION = '7.2.0', REDIS_VERSION_NUM = 0x070200,
+  REDIS_VERSION = '7.4.0', REDIS_VERSION_NUM = 0x070400,
 })
 
 local function caught(is_done, ...)

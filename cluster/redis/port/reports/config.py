@@ -21,6 +21,7 @@ from cluster.redis.port.reports.server import Reports
 
 NO_EVENTS: Final = Problem(NEEDS_ORDER.format(NAME.decode()), cause=ErrorCause.NEEDS_ORDER)
 
+_NEWER_LETTERS: Final = "abocrSTIV"
 _FORBIDDEN: Final = "NOPERM only an identity that may write all keys may set notify-keyspace-events"
 _OF_ORDINARY_DATABASE: Final = re.compile(rb"__key(space|event|\*)@(1[0-5]|[0-9])__:")
 
@@ -52,6 +53,8 @@ class ConfigCommand:
                 raise
 
     async def _set(self, letters: bytes) -> Answer:
+        if newer := [x for x in _NEWER_LETTERS if x.encode() in letters]:
+            raise CommandError(f"ERR the event flag '{newer[0]}' of Redis 8 is not supported")
         try:
             setting = setting_of(letters.decode("latin-1"))
         except ValueError as error:

@@ -21,8 +21,8 @@ from cluster.redis.port.keyspace import DATABASES, Keyspace, database_of
 from cluster.redis.port.records.store import RecordStore
 from cluster.redis.port.reports.server import Reports
 
-VERSION: Final = b"7.2.0"
-"""The release of Redis that the ports report; from 7.4 on, clients expect `CLIENT TRACKING`."""
+VERSION: Final = b"7.4.0"
+"""The release of Redis that the ports report. Libraries check it before they let fields expire."""
 FEW_KEYS: Final = 1_000
 FEW_BYTES: Final = 4 << 20
 """INFO reads all keys if there are no more, and this node stores no more bytes."""
@@ -211,6 +211,7 @@ class InfoCommand:
             if row.get("keys"):
                 number = self._client.port.databases.index(row["database"])
                 line = "keys={keys},expires={expires},avg_ttl={avg_ttl_ms}"
+                line += ",subexpiry={subexpiry}" if "subexpiry" in row else ""
                 fields[f"db{number}"] = line.format_map(row)
         return fields
 

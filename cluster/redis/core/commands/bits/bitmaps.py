@@ -5,7 +5,14 @@ from operator import and_, or_, xor
 from typing import Final
 
 from cluster.redis.core.commands.answers import Answer
-from cluster.redis.core.commands.cell import SYNTAX, TOO_LONG, CommandError, integer, integer_from
+from cluster.redis.core.commands.cell import (
+    SYNTAX,
+    TOO_LONG,
+    CommandError,
+    integer,
+    integer_from,
+    refuse_newer,
+)
 from cluster.redis.core.commands.interface import Value
 
 BYTE_BITS: Final = 8
@@ -129,15 +136,14 @@ def _bits_between(string: Sized, first: int, last: int, unit_bits: int) -> range
 
 def bitcount(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """BITCOUNT key [start end [BYTE | BIT]]."""
-    string = cell.string()
-    if string is None:
-        return 0
     if len(arguments) == 1 or arguments[3:]:
         raise CommandError(SYNTAX)
     first, last = map(integer, arguments[:2] or (b"0", b"-1"))
-    if last < first < 0:
+    unit_bits = _unit_in(arguments[2:])
+    string = cell.string()
+    if string is None or last < first < 0:
         return 0
-    bits = _bits_between(string, first, last, _unit_in(arguments[2:]))
+    bits = _bits_between(string, first, last, unit_bits)
     return read_bits(string, bits).bit_count() if bits else 0
 
 
@@ -147,15 +153,16 @@ def bitpos(cell: Value, arguments: Sequence[bytes]) -> Answer:
     bounds = arguments[1:]
     if wanted not in (0, 1):
         raise CommandError("ERR The bit argument must be 1 or 0.")
-    if cell.is_absent:
-        return -1 if wanted else 0
-    string = cell.peek()
     if bounds[3:]:
         raise CommandError(SYNTAX)
     first = integer(bounds[0]) if bounds else 0
     unit_bits = _unit_in(bounds[2:])
     has_end = len(bounds) > 1
-    bits = _bits_between(string, first, integer(bounds[1]) if has_end else -1, unit_bits)
+    last = integer(bounds[1]) if has_end else -1
+    if cell.is_absent:
+        return -1 if wanted else 0
+    string = cell.peek()
+    bits = _bits_between(string, first, last, unit_bits)
     if not bits:
         return -1
     for start in cell.counted(bits[::_BLOCK_BITS]):
@@ -179,6 +186,7 @@ def combined(operation: bytes, strings: Iterable[bytes], count: int) -> bytes:
         return b"".join(strings).translate(_INVERTED)
     join = _OPERATIONS.get(operation.upper())
     if join is None:
+        refuse_newer(operation, (b"DIFF", b"DIFF1", b"ANDOR", b"ONE"))
         raise CommandError(SYNTAX)
     result = -1 if join is and_ else 0  # -1 has all bits set
     size_bytes = 0

@@ -47,7 +47,7 @@ def _keys(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
 def _scan(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     """SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]."""
     cursor = cursor_in(arguments[0])
-    options = scan_options(arguments[1:])
+    options = scan_options(arguments[1:], b"TYPE")
     cursor, found = layout.page_of(keys.rows, layout.KEY, cursor, options.count)
     cells = _living(keys, _seen(keys, found, options.pattern))
     kind = options.type_name
@@ -72,6 +72,7 @@ def _dbsize(keys: KeyRows, _: Sequence[bytes]) -> Answer:
     if keys.prefixes:
         return len(_all(keys))
     keys.expire(keys.due(EXPIRED_AT_ONCE))
+    keys.reclaim_fields(EXPIRED_AT_ONCE)
     return layout.counter(keys.rows, layout.KEY_COUNT)
 
 

@@ -14,7 +14,13 @@ import attrs
 
 from cluster.redis.core.commands.answers import OK, Answer, SetMembers
 from cluster.redis.core.commands.bits.bitmaps import combined
-from cluster.redis.core.commands.cell import SYNTAX, CommandError, integer, integer_from
+from cluster.redis.core.commands.cell import (
+    SYNTAX,
+    CommandError,
+    integer,
+    integer_from,
+    refuse_newer,
+)
 from cluster.redis.core.commands.hyperloglog.commands import count_of, merged, pfadd
 from cluster.redis.core.commands.sorted_sets import members_answer, range_to_store, score_in
 from cluster.redis.core.ordered.commands.keys import ON_ROWS, KeyRows
@@ -227,6 +233,7 @@ def _combination_in(
         elif values[0].upper() in _JOINS:
             combination.join = _JOINS[values[0].upper()]
         else:
+            refuse_newer(values[0], (b"COUNT",))
             raise CommandError(SYNTAX)
     return combination
 

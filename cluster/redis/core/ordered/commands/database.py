@@ -13,6 +13,7 @@ from cluster.redis.core.ordered.commands import (  # noqa: F401 - they add their
     all_keys,
     blocking,
     combinations,
+    field_expiry,
     groups,
     layout,
     moves,
@@ -133,7 +134,7 @@ class Database:
         return 0 if kind is None else len(cell.collection(kind))
 
     def upkeep(self, rows_max: int, due: list[bytes]) -> bool:
-        """Delete so many rows of expired keys, and of garbage; returns whether more is due.
+        """Delete so many rows of expired keys, of fields and of garbage; returns if more is due.
 
         `due` has the digests of expired keys. The caller keeps it from one step to the next.
         """
@@ -142,6 +143,7 @@ class Database:
         if not due:
             due += sorted(self._keys.due(DUE_MAX))
         self._keys.expire(due[:keys_max])
+        self._keys.reclaim_fields(rows_max)
         for key, _ in list(islice(layout.below(rows, layout.GARBAGE), rows_left)):
             start = layout.MEMBER + key[len(layout.GARBAGE) :]
             if (count := rows.count(start, layout.after(start))) > DROPPED_MIN:
@@ -156,7 +158,8 @@ class Database:
         return bool(due) or any(layout.below(rows, layout.GARBAGE))
 
     def next_expiry_ms(self) -> int:
-        """When the next key expires; 0 if none does."""
-        for key, _ in layout.below(self._rows, layout.EXPIRY):
-            return int.from_bytes(key[len(layout.EXPIRY) : -layout.DIGEST_BYTES])
-        return 0
+        """When the next key or field expires; 0 if none does."""
+        times = (
+            layout.earliest_expiry(self._rows, x) for x in (layout.EXPIRY, layout.FIELD_EXPIRY)
+        )
+        return min(filter(None, times), default=0)

@@ -41,9 +41,9 @@ _NO_KEY: Final = (
     "the MKSTREAM option to create an empty stream automatically."
 )
 _NO_LAST_ID: Final = (
-    "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of "
-    "this consumer by specifying a proper ID, or use the > ID to get new messages. The $ ID would "
-    "just return an empty result set."
+    "ERR The {0} ID is meaningless in the context of XREADGROUP: you want to read the history of "
+    "this consumer by specifying a proper ID, or use the > ID to get new messages. The {0} ID "
+    "would just return an empty result set."
 )
 _CLAIMED_MAX: Final = INTEGER_MAX // 16
 """The highest COUNT of XAUTOCLAIM, as in Redis."""
@@ -172,8 +172,8 @@ def _xreadgroup(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     for key, text in zip(wanted.keys, wanted.ids, strict=True):
         stream, group = group_at(keys, key, group_name, error)
         new = list[Answer]()
-        if text == b"$":
-            raise CommandError(_NO_LAST_ID)
+        if text in (b"$", b"+"):
+            raise CommandError(_NO_LAST_ID.format(text.decode()))
         if text != b">":
             found.append([key, _deliver_again(stream, wanted, id_in(text), keys.wall_ms)])
         elif new := _deliver(stream, group, wanted, keys.wall_ms):

@@ -25,7 +25,15 @@ from cluster.redis.core.ordered.commands import layout
 from cluster.redis.core.ordered.commands.collection import RowCollection
 from cluster.redis.core.ordered.commands.elements import RowList
 from cluster.redis.core.ordered.commands.entries import RowStream
-from cluster.redis.core.ordered.commands.layout import EXPIRY, HEAD, KEY, STRING, number_bytes
+from cluster.redis.core.ordered.commands.expiring_hash import FIELD_ROWS, ExpiringHash
+from cluster.redis.core.ordered.commands.layout import (
+    EXPIRY,
+    FIELD_EXPIRY,
+    HEAD,
+    KEY,
+    STRING,
+    number_bytes,
+)
 from cluster.redis.core.ordered.commands.members import RowHash, RowSet, RowSortedSet
 from cluster.redis.core.ordered.rows import Rows, batches
 
@@ -59,7 +67,7 @@ class KeyRows:
         seed: of random choices.
         prefixes: if there are any, commands on all keys see only those that begin with one.
         changed: the expiry of each key that was written or has expired; None if it was deleted.
-        expired: those that were deleted because their time had come.
+        expired: those that were deleted, or have lost fields, because their time had come.
         stirred: streams whose groups have changed. That concerns their readers, but not WATCH.
     """
 
@@ -136,9 +144,9 @@ class KeyRows:
         self.rows.release(len(row) - end)
         return row[:end]
 
-    def due(self, count: int) -> list[bytes]:
-        """The digests of up to this many keys that have expired."""
-        due = self.rows.scan(EXPIRY, EXPIRY + number_bytes(self.wall_ms + 1))
+    def due(self, count: int, index: bytes = EXPIRY) -> list[bytes]:
+        """The digests of up to this many keys that have expired, or whose first field has."""
+        due = self.rows.scan(index, index + number_bytes(self.wall_ms + 1))
         return [key[-layout.DIGEST_BYTES :] for key, _ in islice(due, count)]
 
     def expire(self, digests: Sequence[bytes]) -> None:
@@ -146,11 +154,34 @@ class KeyRows:
         for row in [*self._rows_without_string(digests)]:
             self.cell_in(row)  # reading an expired key deletes it
 
+    def reclaim_fields(self, rows_max: int) -> None:
+        """Delete about so many rows of expired hash fields."""
+        end = self.rows.mark() + rows_max
+        for row in self._rows_without_string(self.due(rows_max // FIELD_ROWS + 1, FIELD_EXPIRY)):
+            cell = self.cell_in(row)  # ends the fields that have expired
+            if 0 < cell.field_expiry_ms <= self.wall_ms:
+                fields, is_changed = cell.expiring_hash(), cell.key in self.changed
+                fields.reclaim(max(0, end - self.rows.mark()) // FIELD_ROWS + 1)
+                cell.keep(fields)
+                if not is_changed:  # these fields were gone already, so WATCH must not notice
+                    del self.changed[cell.key]
+            if self.rows.mark() >= end:
+                return
+
     def _unless_expired(self, cell: "RowCell") -> "RowCell":
-        """Delete a key whose time has come, so that no slower clock brings it back."""
+        """Delete a key or fields whose time has come, so that no slower clock brings them back."""
         if 0 < cell.expiry_ms <= self.wall_ms:
             self.end_expired(cell)
+        elif 0 < cell.field_expiry_ms <= self.wall_ms:
+            fields = cell.expiring_hash()
+            if fields.expire(self.wall_ms):
+                self.keep_unexpired(cell, fields)
         return cell
+
+    def keep_unexpired(self, cell: "RowCell", fields: ExpiringHash) -> None:
+        """Store a hash of which fields have expired."""
+        self.expired.append(cell.key)
+        cell.keep(fields)
 
     def end_expired(self, cell: "RowCell") -> None:
         """Delete a key that has expired."""
@@ -164,7 +195,7 @@ class KeyRows:
         self.changed[cell.key] = None if cell.is_absent else cell.expiry_ms
 
     def note_event(self, name: str, key: bytes) -> None:
-        """Note a keyspace event that the row of a stream does not show; see `events.noting`."""
+        """Note a keyspace event that the row of its key does not show; see `events.noting`."""
 
 
 def key_in(row: bytes) -> bytes:
@@ -174,6 +205,9 @@ def key_in(row: bytes) -> bytes:
 
 class RowCell:
     """One key. Each change is written to the rows at once; see `KeyCell` for the methods."""
+
+    field_expiry_ms = 0
+    """The earliest expiry among the fields of its hash; 0 if there is none."""
 
     def __init__(self, keys: KeyRows, key: bytes, digest: bytes, row: bytes | None) -> None:
         self.key: Final = key
@@ -190,7 +224,13 @@ class RowCell:
             self._letter, self.expiry_ms, key_bytes = HEAD.unpack_from(row)
             self._content = row[HEAD.size + key_bytes :]
             if kind := _BY_LETTER.get(self._letter):
-                self._collection = kind(self._rows, self.value_max, self._content)
+                if kind is RowHash and not row.endswith(layout.NO_NUMBERS):
+                    self._collection = fields = ExpiringHash(
+                        self._rows, self.value_max, self._content
+                    )
+                    self.field_expiry_ms = fields.first_expiry_ms
+                else:
+                    self._collection = kind(self._rows, self.value_max, self._content)
 
     @property
     def rng(self) -> random.Random:
@@ -283,9 +323,15 @@ class RowCell:
             raise CommandError(WRONG_TYPE)
         return self._collection
 
+    def expiring_hash(self) -> ExpiringHash:
+        """The same for a hash, with the methods for the expiries of its fields."""
+        return ExpiringHash(self._rows, self.value_max, self.collection(RowHash).content())
+
     def keep(self, collection: RowCollection) -> None:
         """Store the collection after a change."""
         self._collection = collection
+        if type(collection) is ExpiringHash:
+            self._index_fields(collection.first_expiry_ms)
         if collection.exists:
             self._write(collection.letter, collection.content(), self.expiry_ms)
         else:
@@ -316,11 +362,21 @@ class RowCell:
 
     def _drop(self) -> None:
         """Delete the rows that the value has apart from that of the key."""
+        if self.field_expiry_ms:
+            self._index_fields(0)
         if self._collection is not None:
             self._collection.drop()
             self._collection = None
         elif self._letter == _LONG:
             self._rows.delete(STRING + self._digest)
+
+    def _index_fields(self, expiry_ms: int) -> None:
+        """Note the earliest expiry of a field in the index by which upkeep finds the key."""
+        if self.field_expiry_ms not in (0, expiry_ms):
+            self._rows.delete(FIELD_EXPIRY + number_bytes(self.field_expiry_ms) + self._digest)
+        if expiry_ms not in (0, self.field_expiry_ms):
+            self._rows.put(FIELD_EXPIRY + number_bytes(expiry_ms) + self._digest, b"")
+        self.field_expiry_ms = expiry_ms
 
     def _write(self, letter: bytes, content: bytes, expiry_ms: int) -> None:
         """Write the row of the key, and keep the number of keys and the index by expiry right."""

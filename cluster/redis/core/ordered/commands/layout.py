@@ -9,6 +9,7 @@ BLAKE2b of 16 bytes. It keeps row keys short, and gives names the order in which
 | `t`, digest of the key | a long string |
 | `f`, digest of the key | a long key |
 | `e`, expiry, digest of the key | empty |
+| `x`, expiry, digest of the key | empty: the earliest expiry among the fields of a hash |
 | `n` | number of keys; absent if there is none |
 | `i` | the id that the last new collection got |
 | `m`, id, member | see below |
@@ -24,11 +25,16 @@ collection is its id, its length, and two numbers that are 0 unless they are nam
 | type | member | value | the two numbers |
 |---|---|---|---|
 | `l` | position | element | the positions are from the first on, and before the second |
-| `h` | `n`, digest of the field | length of the field (4), field, value | |
+| `h` | `n`, digest of the field | length of the field (4), field, value | see below |
+| `h` | `t`, digest of the field | the field's expiry, if it has one | |
+| `h` | `x`, expiry, digest of the field | empty | |
 | `u` | `n`, digest of the member | length of the member (4), member | |
 | `z` | `n`, digest of the member | length of the member (4), member, score (a double) | |
 | `z` | `s`, sortable score, short name | empty | |
 | `x` | the two parts of the entry's id | each field and value after its length (4) | the last id |
+
+The numbers of a hash are the earliest expiry of its fields, and the time up to which they are dead
+(`expiring_hash`). Both are 0 if no field expires.
 
 A list begins at position 2^63, and has gaps where elements were removed. A sortable score is the
 double with its sign bit inverted, or all bits if it is negative; -0 is 0. A short name is the
@@ -58,12 +64,15 @@ KEY: Final = b"k"
 STRING: Final = b"t"
 LONG_KEY: Final = b"f"
 EXPIRY: Final = b"e"
+FIELD_EXPIRY: Final = b"x"
 KEY_COUNT: Final = b"n"
 LAST_ID: Final = b"i"
 MEMBER: Final = b"m"
 GARBAGE: Final = b"g"
 BY_NAME: Final = b"n"
 BY_SCORE: Final = b"s"
+EXPIRY_OF: Final = b"t"
+BY_EXPIRY: Final = b"x"
 NOTES: Final = 1 << 63
 
 SHORT_BYTES: Final = 256
@@ -80,6 +89,10 @@ LONG_KEY_BYTES_MAX: Final = (1 << 16) - 1
 KEPT_BYTES: Final = KEY_BYTES_MAX - DIGEST_BYTES
 """How much of a long key its stand-in has."""
 CONTENT: Final = struct.Struct(">QQQQ")
+NO_NUMBERS: Final = bytes(16)
+"""The content of a hash ends with this if no field expires."""
+FIELD_EXPIRY_MS_MAX: Final = (1 << 46) - 1
+"""The latest expiry of a field, as in Redis."""
 DOUBLE: Final = struct.Struct(">d")
 
 _LENGTH: Final = struct.Struct(">I")
@@ -187,6 +200,18 @@ def around(rows: Rows, prefix: bytes, digest: bytes) -> Iterator[bytes]:
     for start, stop in ((prefix + digest, after(prefix)), (prefix, prefix + digest)):
         for _, value in rows.scan(start, stop):
             yield value
+
+
+def expiry_and_digest(key: bytes) -> tuple[int, bytes]:
+    """Read the end of a row key in an index by expiry."""
+    return int.from_bytes(key[-8 - DIGEST_BYTES : -DIGEST_BYTES]), key[-DIGEST_BYTES:]
+
+
+def earliest_expiry(rows: Rows, index: bytes) -> int:
+    """The first time in such an index, given its prefix; 0 if it is empty."""
+    for key, _ in below(rows, index):
+        return expiry_and_digest(key)[0]
+    return 0
 
 
 def counter(rows: Rows, key: bytes) -> int:

@@ -9,7 +9,13 @@ import attrs
 
 from cluster.core.storage.integers import INTEGER_MIN
 from cluster.redis.core.commands.answers import NO_LIST, Answer, MapOfPairs
-from cluster.redis.core.commands.cell import SYNTAX, CommandError, integer, integer_from
+from cluster.redis.core.commands.cell import (
+    SYNTAX,
+    CommandError,
+    integer,
+    integer_from,
+    refuse_newer,
+)
 from cluster.redis.core.ordered.commands.entries import RowStream
 from cluster.redis.core.ordered.commands.keys import ON_ROWS, KeyRows
 from cluster.redis.core.ordered.commands.stream_notes import ID_MAX, SEQUENCES, id_in, id_text
@@ -59,6 +65,8 @@ class _Options:
             elif word == b"NOMKSTREAM" and is_add:
                 self.creates = False
             else:
+                refuse_newer(word, (b"KEEPREF", b"DELREF", b"ACKED"))
+                refuse_newer(word, (b"IDMP", b"IDMPAUTO") if is_add else ())
                 break
             at += 1
         return words[at:]
@@ -221,7 +229,8 @@ class StreamRead:
 
     Attributes:
         keys: of the streams.
-        ids: for each, after which entry it reads; `$` stands for the last one.
+        ids: for each, after which entry it reads; `$` stands for the last one, and `+` for
+            the one before that.
         count: most entries of each; None: all.
         block_ms: how long it waits, 0 for ever; None: not at all.
         reader: the group and the consumer; empty for XREAD.
@@ -260,6 +269,8 @@ def read_in(arguments: Sequence[bytes], name: str = "xread") -> StreamRead:
                 raise CommandError("ERR Missing GROUP option for XREADGROUP")
             return StreamRead(keys, ids, count, block_ms, reader, needs_ack)
         else:
+            refuse_newer(option, (b"MAXCOUNT", b"MAXSIZE"))
+            refuse_newer(option, () if name == "xread" else (b"CLAIM",))
             break
     raise CommandError(SYNTAX)
 
@@ -268,9 +279,8 @@ def _halves(words: Sequence[bytes], name: str) -> tuple[Sequence[bytes], Sequenc
     """Divide the words after STREAMS into keys and ids."""
     half, odd = divmod(len(words), 2)
     if odd:
-        text = (
-            f"for each stream key an ID or '{'$' if name == 'xread' else '>'}' must be specified."
-        )
+        ids = "an ID, '+', or '$'" if name == "xread" else "an ID or '>'"
+        text = f"for each stream key {ids} must be specified."
         raise CommandError(f"ERR Unbalanced '{name}' list of streams: {text}")
     return words[:half], words[half:]
 
@@ -282,7 +292,11 @@ def _xread(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     found = MapOfPairs()
     for key, text in zip(wanted.keys, wanted.ids, strict=True):
         stream = keys.cell(key).collection(RowStream)
-        seen = stream.last_id if text == b"$" else id_in(text)
-        if entries := entries_answer(stream.between(seen + 1, ID_MAX), wanted.count):
+        if text == b"+":
+            entries = entries_answer(stream.between(0, ID_MAX, is_reversed=True), 1)
+        else:
+            seen = stream.last_id if text == b"$" else id_in(text)
+            entries = entries_answer(stream.between(seen + 1, ID_MAX), wanted.count)
+        if entries:
             found.append([key, entries])
     return found or NO_LIST

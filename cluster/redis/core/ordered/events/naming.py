@@ -1,4 +1,4 @@
-"""Tells from a command and its effects which events it has, and in which order, as Redis 7.2 does.
+"""Tells from a command and its effects which events it has, and in which order, as Redis 7.4 does.
 
 As a rule, each key that a command writes has `new` if it was absent, then the name of the command,
 and then `del` if it is gone. `_SHARED` has other names, and `_EXCEPTIONS` other rules.
@@ -37,12 +37,14 @@ class CommandEffects:
         words: as it was called.
         before: the state of each key that it has looked up.
         after: that of each key that it has written, in the order of their first writes.
+        noted: the names and keys of the events that it has noted itself.
     """
 
     command: RedisCommand
     words: Sequence[bytes]
     before: Mapping[bytes, KeyPresence]
     after: Mapping[bytes, KeyPresence]
+    noted: Sequence[tuple[str, bytes]]
 
 
 Events: TypeAlias = Iterator[NamedEvent]
@@ -62,6 +64,7 @@ _SHARED: Final = {
     "lpop": "blpop",
     "rpop": "brpop",
     "hset": "hmset hsetnx",
+    "hdel": "hgetdel",
     "zincr": "zincrby",
     "zpopmin": "bzpopmin",
     "zpopmax": "bzpopmax",
@@ -100,11 +103,11 @@ def read_keys(command: RedisCommand, words: Sequence[bytes]) -> Sequence[bytes]:
 
 
 def events_of(done: CommandEffects) -> Events:
-    """The events of a command, except `keymiss`, `expired` and those that streams note."""
+    """The events of a command, except `keymiss` and those of expiries."""
     name = done.command.name
-    if name in _SPECIAL:
-        return _SPECIAL[name](done)
-    return _usual(done, _NAMES.get(name, name))
+    yield from _SPECIAL[name](done) if name in _SPECIAL else _usual(done, _NAMES.get(name, name))
+    if done.command.group == "stream":
+        yield from (NamedEvent("t", *each) for each in done.noted)
 
 
 def _usual(done: CommandEffects, name: str) -> Events:
@@ -146,6 +149,14 @@ def _expiry_changed(done: CommandEffects) -> Events:
             yield NamedEvent("g", "expire", key)
         elif done.before[key].expires:
             yield NamedEvent("g", "persist", key)
+
+
+def _fields_changed(done: CommandEffects) -> Events:
+    for key, after in done.after.items():
+        yield from _if_new(done, key)
+        yield from (NamedEvent("h", *each) for each in done.noted)
+        if not after.exists:
+            yield NamedEvent("g", "del", key)
 
 
 def _set(done: CommandEffects) -> Events:
@@ -235,6 +246,7 @@ _EXCEPTIONS: Final[Mapping[Callable[[CommandEffects], Events], str]] = {
     _only_new: "xgroup",
     _deleted: "del unlink getdel",
     _expiry_changed: "expire pexpire expireat pexpireat persist getex",
+    _fields_changed: "hexpire hpexpire hexpireat hpexpireat hpersist hgetex hsetex",
     _set: "set setex psetex",
     _set_many: "mset msetnx",
     _stored: " ".join(_STORES),

@@ -9,6 +9,7 @@ from cluster.redis.core.commands.answers import Answer, Problem
 from cluster.redis.core.commands.cell import CommandError
 from cluster.redis.core.commands.table import RedisCommand
 from cluster.redis.core.ordered.commands.database import Database
+from cluster.redis.core.ordered.commands.expiring_hash import ExpiringHash
 from cluster.redis.core.ordered.commands.keys import KeyRows, RowCell
 from cluster.redis.core.ordered.events.log import KeyEventLog
 from cluster.redis.core.ordered.events.naming import (
@@ -24,21 +25,21 @@ class _NotingKeys(KeyRows):
     """Keys that remember what the present command does with them.
 
     Attributes:
-        log: takes the event `expired`.
+        log: takes the events of expiries.
         before: the state of each key when the command first looked it up.
         written: the last cell of each key that it has written.
-        of_streams: the events that it has noted by `note_event`.
+        noted: the events that it has noted by `note_event`.
     """
 
     log: KeyEventLog = attrs.field(kw_only=True)
     before: dict[bytes, KeyPresence] = attrs.Factory(dict)
     written: dict[bytes, RowCell] = attrs.Factory(dict)
-    of_streams: list[tuple[str, bytes]] = attrs.Factory(list)
+    noted: list[tuple[str, bytes]] = attrs.Factory(list)
 
     def begin_command(self) -> None:
         self.before = {}
         self.written = {}
-        self.of_streams = []
+        self.noted = []
 
     def _looked_up(self, key: bytes, digest: bytes, row: bytes | None) -> RowCell:
         cell = super()._looked_up(key, digest, row)
@@ -50,12 +51,19 @@ class _NotingKeys(KeyRows):
         self.written[cell.key] = cell
 
     def note_event(self, name: str, key: bytes) -> None:
-        self.of_streams.append((name, key))
+        self.noted.append((name, key))
 
     def end_expired(self, cell: RowCell) -> None:
         super().end_expired(cell)
         del self.written[cell.key]
         self.log.add("x", "expired", cell.key)
+
+    def keep_unexpired(self, cell: RowCell, fields: ExpiringHash) -> None:
+        super().keep_unexpired(cell, fields)
+        del self.written[cell.key]
+        self.log.add("h", "hexpired", cell.key)
+        if cell.is_absent:
+            self.log.add("g", "del", cell.key)
 
 
 class NotingDatabase(Database):
@@ -74,7 +82,7 @@ class NotingDatabase(Database):
         super().__init__(self._noted)
 
     def call(self, command: RedisCommand, words: Sequence[bytes]) -> Answer:
-        """Execute a command, and note its events. One that fails has none but `expired`."""
+        """Execute a command, and note its events. One that fails has only those of expiries."""
         keys, log = self._noted, self._log
         keys.begin_command()
         answer = super().call(command, words)
@@ -85,10 +93,8 @@ class NotingDatabase(Database):
                 log.add("m", "keymiss", key)
         if command.is_write:
             after = {key: _state_of(cell) for key, cell in keys.written.items()}
-            for event in events_of(CommandEffects(command, words, keys.before, after)):
+            for event in events_of(CommandEffects(command, words, keys.before, after, keys.noted)):
                 log.add(*event)
-            for name, key in keys.of_streams:
-                log.add("t", name, key)
         return answer
 
     def _execute(self, command: RedisCommand, words: Sequence[bytes]) -> Answer:
