@@ -74,8 +74,10 @@ def _garbage(rows: Mapping[bytes, bytes]) -> Iterator[bytes]:
         if letter == layout.STRING:
             needed.add(layout.STRING + digest)
         elif letter != b"s":
-            collections.add(layout.CONTENT.unpack_from(row, layout.HEAD.size + key_bytes)[0])
-    dependent = layout.GARBAGE, layout.EXPIRY, layout.STRING, layout.LONG_KEY
+            number, _, first_ms, _ = layout.CONTENT.unpack_from(row, layout.HEAD.size + key_bytes)
+            collections.add(number)
+            needed.add(layout.FIELD_EXPIRY + layout.number_bytes(first_ms) + digest)
+    dependent = layout.GARBAGE, layout.EXPIRY, layout.FIELD_EXPIRY, layout.STRING, layout.LONG_KEY
     for key in rows:
         if key.startswith(layout.MEMBER):
             if int.from_bytes(key[1:9]) & ~layout.NOTES not in collections:

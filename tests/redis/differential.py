@@ -3,7 +3,7 @@
     python tests/redis/differential.py [path of redis-server] [--seed 0] [--rounds 100]
         [--ordered | --ordered-port]
 
-It needs Redis 7.2, which it starts itself. Each round begins with empty databases. Three clients,
+It needs Redis 8.8, which it starts itself. Each round begins with empty databases. Three clients,
 one at each node, take turns with commands, pipelines, transactions and scripts. At the end the keys
 and the messages of a subscriber are compared, too. A round depends on its seed alone, so a
 difference is repeated by `--seed SEED --rounds 1`.
@@ -76,6 +76,7 @@ FIELD_NUMBERS = (
     str(2**63 - 1),
     str(-(2**63)),
 )
+FIELD_OPTIONS = ("FIELDS", "NX", "GT", "EX", "FXX", "KEEPTTL", "PERSIST")
 FUTURE_S = 4_000_000_000
 
 BY_CHANCE = ("hrandfield", "spop", "srandmember", "zrandmember")
@@ -83,6 +84,7 @@ BY_CHANCE = ("hrandfield", "spop", "srandmember", "zrandmember")
 UNORDERED = ("hkeys", "hvals", "keys", "sdiff", "sinter", "smembers", "sunion")
 SCANS = ("hscan", "sscan", "zscan")
 CLOCKS = {"ttl": 1, "expiretime": 1, "pttl": 1000, "pexpiretime": 1000}
+CLOCKS |= {f"h{name}": units for name, units in CLOCKS.items()}
 """Commands that answer with a time, and its units in a second."""
 ON_KEYS = [name for name, each in COMMANDS.items() if each.function is not None]
 NEED_ORDER = [name for name, each in COMMANDS.items() if each.needs_order]
@@ -91,7 +93,13 @@ NOT_IN_SCRIPTS += ("xinfo", "xpending", "xreadgroup")
 ON_STREAMS = [name for name, each in COMMANDS.items() if each.group == "stream"]
 IN_GROUPS = [*ON_STREAMS * 3, *["xreadgroup"] * 6, "copy", "del", "rename"]
 """The commands of each third round with `--ordered`. Others would leave no group alive for long."""
+ON_FIELDS = [name for name, each in COMMANDS.items() if each.group == "hash"]
+ON_FIELDS += [*["hsetex", "hexpire"] * 3, "copy", "rename", "expire"]
+"""The commands of each sixth round, so that many fields have expiries."""
+OF_REDIS_8 = ("idmp-", "pids-", "iids-", "nacked-")
+"""How the fields begin that XINFO has since Redis 8."""
 TIMES = ("idle", "inactive", "seen-time", "active-time")
+LISTPACKS = ("listpack", "listpackex")
 FILLING = ("set", "rpush", "hset", "sadd", "zadd")
 WITHOUT_KEY = (
     *("PING", "ECHO a", "DBSIZE", "KEYS *", "KEYS [sl]?", "PUBLISH news a", "PUBLISH news b"),
@@ -129,6 +137,9 @@ class Dice(random.Random):
         self._has_groups, self._last_ms = is_ordered and seed % 3 == 0, 0
         if self._has_groups:
             self._commands = IN_GROUPS
+        self._has_fields = is_ordered and seed % 6 == 1
+        if self._has_fields:
+            self._commands = ON_FIELDS
         has_scores = self.random() < 0.75
         self._scores = NUMBERS if has_scores else ("0",)
         self._names = ("-", "+", "x") if has_scores else NAME_BOUNDS
@@ -137,7 +148,7 @@ class Dice(random.Random):
         """One of these commands, on this key or on any."""
         if self._has_groups and self.random() < 0.3:
             return self._feeding()
-        fills = self.random() < (0.01 if self._has_groups else 0.2)
+        fills = self.random() < (0.01 if self._has_groups or self._has_fields else 0.2)
         name = self.choice(FILLING if fills else names or self._commands)
         tokens = iter(re.findall(r"[][()|]|[^][()|\s]+", " ".join(COMMANDS[name].syntax)))
         kinds = self._expanded(tokens)
@@ -146,6 +157,10 @@ class Dice(random.Random):
         words = [self._word(name, each, key) for each in kinds]
         if "numkeys" in kinds and self.random() < 0.95:
             words[kinds.index("numkeys")] = str(kinds.count("key"))
+        if "numfields" in kinds and self.random() < 0.95:
+            words[kinds.index("numfields")] = str(kinds.count("field"))
+        if "numfields" in kinds and self.random() < 0.1:  # options may come in any place
+            words.insert(self.randint(1, len(words)), self.choice(FIELD_OPTIONS))
         if name == "pfcount" and len(words) == 1:
             words *= 2  # Redis would write the count of one key into its value; see `sketches`
         if name in BY_CHANCE:
@@ -168,7 +183,7 @@ class Dice(random.Random):
     def fresh_values(self) -> Iterator[Words]:
         """Commands that ask for the encodings of new values, around the sizes where they change."""
         for name in FILLING:
-            prefix = self.choice(("", "", "x", "x" * 42, "x" * 62, "x" * 99))
+            prefix = self.choice(("", "", "x", "x" * 30, "x" * 62, "x" * 99))
             count = self.choice((1, 99, 128, 129, 512, 513))
             members = [f"{prefix}{number}" for number in range(count)]
             pairs = [word for member in members for word in ("1", member)]
@@ -206,7 +221,8 @@ class Dice(random.Random):
         if self._has_groups and kind in ("key", "newkey", "source", "destination"):
             return self.choice(("x1", "x2") * 9 + ("x3",))
         if kind in ("key", "newkey", "source", "destination"):
-            letter = KEYS.get(COMMANDS[name].group) if self.random() < 0.9 else None
+            group = "hash" if self._has_fields else COMMANDS[name].group
+            letter = KEYS.get(group) if self.random() < 0.9 else None
             return key or (letter + self.choice("12") if letter else self.choice(ALL_KEYS))
         if kind == "timeout" or ("xread" in name and kind in ("ms", "milliseconds")):
             return self.choice(("-1", "x", *["1" if "xread" in name else "0.01"] * 8))
@@ -235,6 +251,8 @@ class Dice(random.Random):
             "consumer": TEXTS[:2] + TEXTS[4:5],
             "idle-ms": ("0", "0", "0", "-1", "900000", "x"),
         }
+        if "xread" in name and kind == "id" and self.random() < 0.1:
+            return "+"
         if name.startswith("x") and kind in ("start", "end"):
             return self.choice(("-", "+", "-", "+", "(1", "(2-0", *IDS))
         if name in ("zrange", "zrangestore") and kind in ("start", "stop"):
@@ -376,7 +394,7 @@ def comparable(words: Words, reply: Reply) -> Reply:
     name, (kind, content) = words[0], reply
     if name == "wait" and kind == ":":  # this Redis has no replicas
         return kind, None
-    if name == "object" and content in ("int", "embstr", "raw", "intset", "listpack"):
+    if name == "object" and content in ("int", "embstr", "raw", "intset", *LISTPACKS):
         return reply if words[2] == "new" else (kind, "compact")  # Redis remembers earlier values
     if name == "object" and words[1].lower() == "refcount" and kind == ":":  # it shares integers
         return kind, None
@@ -384,11 +402,14 @@ def comparable(words: Words, reply: Reply) -> Reply:
         return kind, Time(int(content) / CLOCKS[name])
     if not isinstance(content, list):
         return reply
+    if name in CLOCKS:
+        return kind, [comparable(words, each) for each in content]
     if name in ("xinfo", "xpending"):
         return _timeless(reply)
     if name in SCANS:
         cursor, members = content
-        return kind, [cursor, comparable(["smembers" if name == "sscan" else "hgetall"], members)]
+        has_values = name != "sscan" and "NOVALUES" not in words
+        return kind, [cursor, comparable(["hgetall" if has_values else "smembers"], members)]
     has_pairs = name == "hgetall" or (name in BY_CHANCE and words[3:])
     if has_pairs and content and content[0][0] != "*":
         return kind, sorted(zip(content[::2], content[1::2], strict=True))
@@ -402,6 +423,8 @@ def _timeless(reply: Reply, label: Any = "") -> Reply:
         return kind, Time(int(content) / 1000)
     if not isinstance(content, list):
         return (kind, None) if str(label).startswith("radix-tree") else reply
+    is_new = [isinstance(text, str) and text.startswith(OF_REDIS_8) for _, text in content]
+    content = [x for at, x in enumerate(content) if not any(is_new[max(0, at - 1) : at + 1])]
     labels = ["", *(text for _, text in content)]
     if "".join(each for each, _ in content) in ("$$::", "$::"):  # a pending entry
         labels[-3] = "idle"
@@ -435,6 +458,8 @@ def play(dice: Dice, clients: Sequence[Connection], subscriber: Connection) -> l
     every = [[name, key, *rest] for key in ALL_KEYS for name, *rest in map(str.split, reads)]
     every += [["xrange", key, "-", "+"] for key in ALL_KEYS if dice.is_ordered]
     every += [["xinfo", "stream", key, "full"] for key in ALL_KEYS if dice.is_ordered]
+    fields = "fields", "5", *TEXTS[:5]
+    every += [["hpexpiretime", key, *fields] for key in ALL_KEYS if dice.is_ordered]
     for database in dice.databases:
         found += answers(clients[0], [["select", database], *every])
     clients[0].ask(["publish", "news", "end"])
@@ -525,7 +550,7 @@ if __name__ == "__main__":
     where.add_argument("--ordered-port", action="store_true", help="play at --resp-ordered")
     given = parser.parse_args()
     if shutil.which(given.server) is None:
-        parser.error(f"{given.server} was not found: install Redis 7.2, or give its path")
+        parser.error(f"{given.server} was not found: install Redis 8.8, or give its path")
     with real_redis(given.server) as address:
         seeds = range(given.seed, given.seed + given.rounds)
         sys.exit(trio.run(main, address, seeds, 16 if given.ordered else 0, given.ordered_port) > 0)

@@ -21,7 +21,7 @@ FILES = (
     *("type/string", "type/incr", "type/hash", "type/set", "type/zset", "type/list"),
     *("expire", "scan", "multi", "keyspace", "hyperloglog", "bitops", "bitfield", "pubsubshard"),
 )
-ONLY_ORDERED = ("scripting", "type/stream", "type/stream-cgroups")
+ONLY_ORDERED = ("scripting", "type/stream", "type/stream-cgroups", "type/hash-field-expire")
 OPTIONS = (
     *("--resp", "127.0.0.1:0", "--resp-ordered", "127.0.0.1:0", "--value-max", "8MiB"),
     *("--request-timeout", "60s", "--probe-interval", "5s", "--probe-timeout", "5s"),

@@ -6,11 +6,12 @@ that a queue in use neither loses nor doubles a task between two pages.
 """
 
 import re
+from itertools import chain
 from typing import Any, Final
 
 from cluster.cli.backups.importing import Importer, record_of
 from cluster.cli.backups.redis_link import TOO_LARGE, Command, RedisSource, SourceRefusal
-from cluster.cli.backups.redis_values import body_from, piece_from
+from cluster.cli.backups.redis_values import body_from, piece_from, with_expiries
 from cluster.cli.backups.retrying import Retry
 from cluster.cli.terminal.progress import Show
 from cluster.cli.terminal.quoting import quoted_key
@@ -23,6 +24,7 @@ from cluster.errors import ConfigError, Forbidden, Unauthorized, Unavailable
 from cluster.management.exports.export_file import PART_BYTES, ExportPart
 from cluster.redis.core.commands.cell import MEMBERS_MAX
 from cluster.redis.core.ordered.commands.layout import LONG_KEY_BYTES_MAX
+from cluster.redis.core.ordered.pieces import KeyPiece
 from cluster.redis.port.keyspace import database_of, prefix_of
 
 _SIZE_COMMANDS: Final = {
@@ -83,7 +85,8 @@ class RedisCopy:
         self._show: Final = show
         self._retry: Final = retry
         self._database = self._target = 0
-        self._may_fields_expire = True
+        self._plain_databases = set[int]()
+        """Those in which no hash field expires, according to INFO."""
         self._has_expiretime = self.is_stale = self.is_shard = False
         self._total = 0
         self.targets: Final = dict[int, int]()
@@ -152,8 +155,8 @@ class RedisCopy:
             self.is_stale = True
             self.advice.add("this replica has no link to its master: keys may be old or missing")
         if b"# Keyspace" in info:
-            expiring = re.search(rb"(subexpiry|keys_with_volatile_items)=[1-9]", info)
-            self._may_fields_expire = expiring is not None
+            plain = rb"(?m)^db(\d+):(?!.*(?:subexpiry|keys_with_volatile_items)=[1-9])"
+            self._plain_databases = {*map(int, re.findall(plain, info))}
             rows = re.findall(rb"(?m)^db(\d+):keys=(\d+)", info)
             sizes = {int(database): int(keys) for database, keys in rows}
             if only is None:
@@ -227,7 +230,7 @@ class RedisCopy:
         batch_bytes = 0
         sizes = await self._link.ask([(_SIZE_COMMANDS[kind], key) for key, kind in kinds.items()])
         for (key, kind), size in zip(kinds.items(), sizes, strict=True):
-            if why := await self._objection(key, kind, size):
+            if why := self._objection(kind, size):
                 self._leave_out(key, why)
                 continue
             batch[key] = kind
@@ -238,7 +241,7 @@ class RedisCopy:
                 batch_bytes = 0
         await self._copy_values(batch)
 
-    async def _objection(self, key: bytes, kind: bytes, size: int | SourceRefusal) -> str:
+    def _objection(self, kind: bytes, size: int | SourceRefusal) -> str:
         """Return why a key cannot be copied; empty if it can."""
         if isinstance(size, SourceRefusal):
             return size.text
@@ -246,15 +249,6 @@ class RedisCopy:
             return TOO_LARGE.text if size > self._importer.value_max else ""
         if self._target not in ORDERED and (size > MEMBERS_MAX or kind == b"stream"):
             return f"a {kind.decode()} of {size} members {_NEEDS_ORDER}"
-        if kind == b"hash" and self._may_fields_expire:
-            (names,) = await self._link.ask([(b"HKEYS", key)])
-            if isinstance(names, list) and names:
-                question = (b"HPTTL", key, b"FIELDS", b"%d" % len(names), *names)
-                (times,) = await self._link.ask([question])  # refused where no field can expire
-                if isinstance(times, SourceRefusal) and "NOPERM" in times.text:
-                    return times.text
-                if isinstance(times, list) and max(times, default=-1) >= 0:
-                    return "some of its fields expire, but HyperCache can only expire whole keys"
         return ""
 
     async def _copy_values(self, kinds: dict[bytes, bytes]) -> None:
@@ -274,6 +268,7 @@ class RedisCopy:
         await self._link.send(commands)
         part = ExportPart(database=self._target)
         size = 0
+        hashes = list[KeyPiece]()
         for key, kind in kinds.items():
             value = await (self._link.answer() if is_ordered else self._link.answer(record_max))
             end_ms = await self._expiry(wall_ms)
@@ -286,6 +281,8 @@ class RedisCopy:
                 self._leave_out(key, end_ms.text)
             elif value in (None, []) or end_ms == _ABSENT:
                 importer.done.expired += 1
+            elif kind == b"hash" and self._database not in self._plain_databases:
+                hashes.append(piece_from(key, kind, value, max(0, end_ms)))
             elif is_ordered:
                 part.pieces.append(piece_from(key, kind, value, max(0, end_ms)))
                 size += part.pieces[-1].weight
@@ -299,7 +296,27 @@ class RedisCopy:
                 await importer.write(part, self._retry)
                 part = ExportPart(database=self._target)
                 size = 0
+        await self._add_hashes(part, hashes)
         await importer.write(part, self._retry)
+
+    async def _add_hashes(self, part: ExportPart, hashes: list[KeyPiece]) -> None:
+        """Add hashes to a part, after asking when their fields expire."""
+        questions = [
+            (b"HPEXPIRETIME", x.key, b"FIELDS", b"%d" % x.length, *(name for name, _ in x.members))
+            for x in hashes
+        ]
+        for piece, answer in zip(hashes, await self._link.ask(questions), strict=True):
+            is_refused = isinstance(answer, SourceRefusal)
+            if is_refused and "unknown command" not in answer.text.lower():  # as before Redis 7.4
+                self._leave_out(piece.key, answer.text)
+            elif self._target in ORDERED:
+                part.pieces.append(piece if is_refused else with_expiries(piece, answer))
+            elif not is_refused and max(answer) >= 0:
+                self._leave_out(piece.key, f"a hash with expiring fields {_NEEDS_ORDER}")
+            else:
+                part.keys.append(prefix_of(self._target) + piece.key)
+                body = body_from(b"hash", [*chain.from_iterable(piece.members)])
+                part.records.append(record_of(body, piece.expiry_ms))
 
     async def _expiry(self, asked_ms: int) -> Any:
         """Read the answers about a key's expiry; returns what PEXPIRETIME of Redis 7 would."""

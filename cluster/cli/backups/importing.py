@@ -29,6 +29,7 @@ from cluster.client.drivers.base import Driver
 from cluster.client.machine.operation import AtomicOperation, BatchOperation, WriteOperation
 from cluster.core.journal.frames import Damage
 from cluster.core.messages.operations import CACHED, RESTORED, RESTORED_OVER, UNDECLARED, AtomicKind
+from cluster.core.reserved_keys import SCRIPT_KEY
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import STAMP_BYTES, ballot, is_ballot, protected_stamp
 from cluster.core.storage.protection import Purpose, is_protected, purpose_of
@@ -328,7 +329,8 @@ class Importer:
             self._recent_deletes.count(
                 became_register=is_register and not is_ballot(self._records[key])
             )
-            if found and key in self._unanswered:
+            # Scripts survive FLUSHALL, and an empty target may have them.
+            if found and (key in self._unanswered or SCRIPT_KEY.match(key)):
                 was_added = rec.body_of(found) == rec.body_of(self._records[key])
             self._count("written" if was_added else "existing", 1)
         else:

@@ -50,6 +50,7 @@ from cluster.redis.core.commands.packed import (
 )
 from cluster.redis.core.ordered.commands.layout import digest_of
 from cluster.redis.core.ordered.pieces import (
+    EXPIRING_FIELD_WORDS,
     STREAM,
     STRING,
     TYPES,
@@ -135,6 +136,8 @@ def line_of_piece(database: int, piece: KeyPiece) -> bytes:
     kind = piece.type_name
     words_per_member, _, _ = TYPES[kind]
     value: Any = [words[0] for words in piece.members] if words_per_member == 1 else piece.members
+    if piece.has_field_expiries:
+        value = [[name, content, int(expiry) / 1000 or None] for name, content, expiry in value]
     fields: dict[str, Any] = {"database": database, "key": piece.key}
     if kind == STRING:
         fields |= {"type": "bytes", "value": value[0]}
@@ -343,7 +346,7 @@ def _parsed(line: str | None, wall_ms: Callable[[], int]) -> _RecordLine | _Piec
             'the value as an object: {"member": score, ...}'
         )
     if database in DATABASES:
-        return _PieceLine(database, _piece_in(key, fields, _expiry_in(fields, wall_ms)))
+        return _PieceLine(database, _piece_in(key, fields, wall_ms))
     key = check_key(name_of(database, key) if database else key)
     protect = fields.get("protected", False)
     if type(protect) is not bool:
@@ -378,7 +381,8 @@ def _database_in(given: Any) -> int:
     return int(text)
 
 
-def _piece_in(key: bytes, fields: dict[str, Any], expiry_ms: int) -> KeyPiece:
+def _piece_in(key: bytes, fields: dict[str, Any], wall_ms: Callable[[], int]) -> KeyPiece:
+    expiry_ms = _expiry_in(fields, wall_ms)
     kind = fields.get("type", "bytes")
     value = fields["value"]
     if kind == "bytes":
@@ -391,14 +395,22 @@ def _piece_in(key: bytes, fields: dict[str, Any], expiry_ms: int) -> KeyPiece:
     if type(kind) is not str or type(value) is not list:
         raise ValueError('in an ordered database, a value whose "type" is not bytes must be a list')
     members: list[Member] = []
+    has_expiries = kind == "hash" and _has_field_expiries(value)
     for member in value:
         words = member if type(member) is list else [member]
+        if has_expiries:
+            at = words[2] if words[2:] else None
+            words = [*words[:2], str(_expiry_in({"expires_at": at}, wall_ms)), *words[3:]]
         members.append([_bytes(word, "a member") for word in words])
     at, length = fields.get("from", 0), fields.get("length", len(members))
     if type(at) is not int or type(length) is not int or not 0 <= length <= WALL_MS_MAX:
         raise ValueError('"from" and "length" must be member counts')
     last_id = _bytes(fields.get("last_id", ""), '"last_id"')
     return checked(KeyPiece(key, kind, members, length, at, expiry_ms, last_id))
+
+
+def _has_field_expiries(rows: list[Any]) -> bool:
+    return any(type(row) is list and len(row) == EXPIRING_FIELD_WORDS for row in rows)
 
 
 def _reason(error: Exception) -> str:
@@ -435,6 +447,8 @@ def _collection(kind: str, value: Any) -> Collection:
     """Convert the JSON value of a list, set, hash or zset; the last two may be lists of pairs."""
     is_list = kind in {"list", "set"}
     if not is_list and type(value) is list and all(type(each) is list for each in value):
+        if kind == "hash" and _has_field_expiries(value):
+            raise ValueError('fields can expire only in an ordered "database", 16 to 31')
         value = dict(value) if kind == "hash" else {name: float(score) for score, name in value}
     has_form = type(value) is (list if is_list else dict)
     if not value or not has_form:

@@ -89,7 +89,7 @@ class PieceSender:
         self._open = None if piece.is_last else (name, piece.end)
         if self._is_dropped:
             return False
-        if 0 < piece.expiry_ms <= wall_ms:
+        if piece.has_expired(wall_ms):
             self._count("expired", 1)
         elif not is_next:
             self._refuse("refused", name, MISSING)

@@ -4,6 +4,7 @@ from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Mappin
 from contextlib import aclosing
 from functools import partial
 from itertools import groupby
+from operator import attrgetter
 from typing import Any, Final
 
 from cluster.cli.asking import bytes_argument
@@ -108,8 +109,11 @@ def may_have(database: int, prefix: bytes) -> bool:
 
 
 def piece_parts(database: int, pieces: Iterable[KeyPiece]) -> Iterator[ExportPart]:
-    """Yield whole keys together, and others piece by piece."""
-    for are_whole, group in groupby(pieces, lambda piece: piece.is_whole):
+    """Yield whole keys together, and others piece by piece.
+
+    Hashes with expiring fields stay apart, since release 0.10.0 skips a frame that has one.
+    """
+    for (are_whole, _), group in groupby(pieces, attrgetter("is_whole", "has_field_expiries")):
         if are_whole:
             yield ExportPart(database=database, pieces=list(group))
         else:

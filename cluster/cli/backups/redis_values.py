@@ -3,8 +3,12 @@
 from collections.abc import Iterator, Sequence
 from typing import Any
 
+import attrs
+
 from cluster.core.storage.record import BYTES
+from cluster.redis.core.commands.expiry import ABSENT, NEVER
 from cluster.redis.core.commands.packed import Hash, Set, SortedSet, body_of_collection
+from cluster.redis.core.ordered.commands.layout import FIELD_EXPIRY_MS_MAX
 from cluster.redis.core.ordered.pieces import KeyPiece, Member
 
 
@@ -41,6 +45,15 @@ def piece_from(key: bytes, kind: bytes, value: Any, expiry_ms: int) -> KeyPiece:
     else:
         members += ((member,) for member in value)
     return KeyPiece(key, kind.decode(), members, len(members), 0, expiry_ms, last_id)
+
+
+def with_expiries(piece: KeyPiece, times: Sequence[int]) -> KeyPiece:
+    """Add the answer to HPEXPIRETIME to a whole hash. A field that is gone by now has expired."""
+    if all(each == NEVER for each in times):
+        return piece
+    expiries = (b"%d" % {NEVER: 0, ABSENT: 1}.get(x, min(x, FIELD_EXPIRY_MS_MAX)) for x in times)
+    members = [(*pair, expiry) for pair, expiry in zip(piece.members, expiries, strict=True)]
+    return attrs.evolve(piece, members=members)
 
 
 def _stream_notes(stream: dict[bytes, Any]) -> Iterator[Sequence[Any]]:

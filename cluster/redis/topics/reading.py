@@ -120,10 +120,10 @@ class OrderedTopics:
     async def _databases(self, given: Arguments, timeout_s: float) -> Any:
         """The ordered databases that were used, each with its leader and its number of `keys`.
 
-        `expires` counts those that expire, and `avg_ttl_ms` is an estimate. With `find`, `found` is
-        the index of the first of those keys that it has. One that cannot be read has an `error`,
-        and `is_damaged` if its rows are lost. If it is still stored as pages, `old_head` is a hash
-        that identifies its last commit.
+        `expires` counts those that expire, `subexpiry` the hashes with fields that do, and
+        `avg_ttl_ms` is an estimate. With `find`, `found` is the index of the first of those keys
+        that it has. One that cannot be read has an `error`, and `is_damaged` if its rows are lost.
+        If it is still stored as pages, `old_head` is a hash that identifies its last commit.
         """
         deadline = trio.current_time() + ROW_SHARE * timeout_s
         checks, keys = given.flag("check"), _keys_to_find(given)

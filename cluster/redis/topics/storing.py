@@ -63,6 +63,9 @@ class OrderedImport:
         commands = list[list[bytes]]()
         for piece, stage in zip(pieces, stages, strict=True):
             commands += _commands(piece, stage, skips_existing=skips_existing)
+        if any(each.has_field_expiries and not each.at for each in pieces):
+            # A leader of release 0.10.0 fails here. Later, it would have deleted the old value.
+            await self._answers(database, [[b"httl", stages[0], b"fields", b"1", b""]], timeout_s)
         try:
             if pieces[0].at:
                 answers = await self._continued(database, pieces[0], stages[0], commands, timeout_s)
@@ -98,7 +101,8 @@ class OrderedImport:
         """Execute the commands of a piece if its stage has just the pieces before it."""
         watch = Transaction([[b"watch", stage]], TransactionKind.WATCH)
         (token,) = (await self._run(database, watch, timeout_s)).answers
-        (length,) = await self._answers(database, [piece.counting(stage)], timeout_s)
+        (count,) = await self._answers(database, [piece.counting(stage)], timeout_s)
+        length = int(count or 0)
         if length == piece.at:
             return await self._answers(database, commands, timeout_s, {stage: token})
         if length != piece.end or piece.is_last:

@@ -199,6 +199,7 @@ class _Queries:
         expires, mean_ms = self._snapshot.expiries()
         keys = self._snapshot.count()
         row = {"leader": self._node, "keys": keys, "expires": expires, "avg_ttl_ms": mean_ms}
+        row["subexpiry"] = self._snapshot.count_expiring_hashes()
         found = next((number for number, key in wanted if self._snapshot.has(key)), None)
         return row if found is None else row | {"found": found}
 

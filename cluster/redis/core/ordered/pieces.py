@@ -3,8 +3,12 @@
 A piece is a packed list (`packing`): the numbers `expiry_ms`, `length` and `at`, then `key`,
 `type_name` and `last_id`, and then each member as a packed list of its words. This is stored data:
 every later release has to read it.
+
+If a field of a hash expires, all members of all its pieces have a third word. Release 0.10.0
+rejects these pieces, so it cannot store such fields without their expiries.
 """
 
+from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import chain, pairwise, takewhile
@@ -13,9 +17,9 @@ from typing import Final, TypeAlias
 import attrs
 
 from cluster.core.types import WALL_MS_MAX
-from cluster.redis.core.commands.cell import CommandError
+from cluster.redis.core.commands.cell import CommandError, integer
 from cluster.redis.core.commands.sorted_sets import score_in
-from cluster.redis.core.ordered.commands.layout import LONG_KEY_BYTES_MAX
+from cluster.redis.core.ordered.commands.layout import FIELD_EXPIRY_MS_MAX, LONG_KEY_BYTES_MAX
 from cluster.redis.core.ordered.commands.stream_notes import KINDS, id_in, note_in
 from cluster.redis.core.ordered.packing import (
     UnpackError,
@@ -38,6 +42,8 @@ TYPES: Final[Mapping[str, tuple[int, bytes, bytes]]] = {
     STREAM: (0, b"xadd", b"xlen"),
 }
 """For each type: the words of a member (0: they vary), and the commands that add and count them."""
+
+EXPIRING_FIELD_WORDS: Final = 3
 
 KEY_WEIGHT: Final = 512
 MEMBER_WEIGHT: Final = 128
@@ -69,8 +75,9 @@ class KeyPiece:
         key: without a prefix of its database.
         type_name: one of `TYPES`.
         members: the text of a string; elements of a list; members of a set; fields of a hash with
-            their values; scores of a zset with their members; ids of a stream with their fields
-            and values, and after these its notes if it has groups (`commands.stream_notes`).
+            their values, and maybe their expiries in milliseconds (0: never); scores of a zset with
+            their members; ids of a stream with their fields and values, and after these its notes
+            if it has groups (`commands.stream_notes`).
         length: how many members the whole key has.
         at: how many of them come before this piece.
         expiry_ms: when the key expires; 0: never.
@@ -101,6 +108,18 @@ class KeyPiece:
         return len(self.members) == self.length
 
     @property
+    def has_field_expiries(self) -> bool:
+        """Whether it is of a hash whose members have expiries."""
+        return self.type_name == "hash" and len(self.members[0]) == EXPIRING_FIELD_WORDS
+
+    def has_expired(self, wall_ms: int) -> bool:
+        """Whether its key has expired, or it has all fields of a hash and these have."""
+        if 0 < self.expiry_ms <= wall_ms:
+            return True
+        have_expired = (0 < int(expiry) <= wall_ms for _, _, expiry in self.members)
+        return self.has_field_expiries and self.is_whole and all(have_expired)
+
+    @property
     def weight(self) -> int:
         """More than the bytes of `written`."""
         return KEY_WEIGHT + len(self.key) + sum(map(weight_of, self.members))
@@ -126,6 +145,8 @@ class KeyPiece:
 
     def adding(self, key: bytes) -> list[list[bytes]]:
         """The commands that add the members to a key which holds just those before them."""
+        if self.has_field_expiries:
+            return self._adding_fields(key)
         _, add, _ = TYPES[self.type_name]
         if self.type_name != STREAM:
             return [[add, key, *chain.from_iterable(self.members)]]
@@ -137,8 +158,27 @@ class KeyPiece:
             commands += [[add, key, self.last_id, b"", b""], [b"xdel", key, self.last_id]]
         return commands + [[b"xgroup", b"restore", key, *each] for each in notes]
 
+    def _adding_fields(self, key: bytes) -> list[list[bytes]]:
+        """Add fields with their expiries.
+
+        Some may expire before the next piece comes, so the length of the hash does not tell its
+        progress. Until the last piece, an extra field does. It is named like the temporary key.
+        """
+        by_expiry = defaultdict[int, list[bytes]](list)
+        for name, value, expiry in self.members:
+            by_expiry[int(expiry)] += name, value
+        commands = list[list[bytes]]()
+        for expiry_ms, words in by_expiry.items():
+            time = (b"pxat", b"%d" % expiry_ms) if expiry_ms else ()
+            commands.append([b"hsetex", key, *time, b"fields", b"%d" % (len(words) // 2), *words])
+        if not self.is_last:
+            return [*commands, [b"hset", key, key, b"%d" % self.end]]
+        return commands if self.is_whole else [*commands, [b"hdel", key, key]]
+
     def counting(self, key: bytes) -> list[bytes]:
         """The command that counts the members of a key, just before or after `adding`."""
+        if self.has_field_expiries:
+            return [b"hget", key, key]
         if self.type_name == STREAM:
             _, notes = self.entries_and_notes()
             if notes:
@@ -184,11 +224,13 @@ def checked(piece: KeyPiece) -> KeyPiece:
     if kind == STREAM:
         _check_entries(piece)
         return piece
-    member_words, _, _ = TYPES[kind]
+    member_words = EXPIRING_FIELD_WORDS if piece.has_field_expiries else TYPES[kind][0]
     if {*map(len, members)} != {member_words}:
         raise UnpackError(f"a member of a {kind} has {member_words} words")
     if kind == "zset" and not all(_is_score(score) for score, _ in members):
         raise UnpackError("a member of a zset begins with its score")
+    if piece.has_field_expiries and not all(_is_expiry(expiry) for _, _, expiry in members):
+        raise UnpackError(f"the expiry of a field is 0 to {FIELD_EXPIRY_MS_MAX} ms after 1970")
     return piece
 
 
@@ -208,6 +250,12 @@ def _check_entries(piece: KeyPiece) -> None:
     last_id_min = max(ids[-1], 0 if notes else 1)
     if not are_rising or last_id < last_id_min:
         raise UnpackError("stream ids must increase from 0-1 up to the stream's last id")
+
+
+def _is_expiry(text: bytes) -> bool:
+    with suppress(CommandError):
+        return 0 <= integer(text) <= FIELD_EXPIRY_MS_MAX
+    return False
 
 
 def _is_score(text: bytes) -> bool:

@@ -15,6 +15,7 @@ import attrs
 from cluster.redis.core.commands.answers import number_text, without_negative_zero
 from cluster.redis.core.ordered.commands import layout
 from cluster.redis.core.ordered.commands.entries import RowStream, words_in
+from cluster.redis.core.ordered.commands.expiring_hash import ExpiringHash
 from cluster.redis.core.ordered.commands.keys import key_in
 from cluster.redis.core.ordered.commands.members import RowSortedSet
 from cluster.redis.core.ordered.commands.stream_notes import ID_BYTES, id_text, words_of
@@ -89,10 +90,14 @@ class Snapshot:
         places = (int((number + 0.5) * count / samples) for number in range(samples))
         return count, sum(map(self._left_ms, places)) // max(1, samples)
 
+    def count_expiring_hashes(self) -> int:
+        """The number of hashes of which a field expires."""
+        return self._rows.count(layout.FIELD_EXPIRY, layout.after(layout.FIELD_EXPIRY))
+
     def _left_ms(self, place: int) -> int:
         """The time left to the key at a place in the order of expiry."""
         key, _ = next(self._rows.scan(layout.EXPIRY, _AFTER_EXPIRIES, skip=place))
-        end_ms = int.from_bytes(key[len(layout.EXPIRY) : -layout.DIGEST_BYTES])
+        end_ms, _ = layout.expiry_and_digest(key)
         return max(0, end_ms - self._wall_ms)
 
     def keys(self, cursor: bytes, is_wanted: Callable[[bytes], bool]) -> SnapshotKeys:
@@ -215,8 +220,14 @@ class Snapshot:
         prefix = layout.MEMBER + layout.number_bytes(layout.CONTENT.unpack(_content_of(row))[0])
         # The members of lists and streams have no names.
         prefix += b"" if row[:1] in b"lx" else layout.BY_NAME
+        fields = self._expiring_hash(row)
         for key, value in self._rows.scan(prefix + start, layout.after(prefix), skip=skip):
-            yield key[len(prefix) :], value
+            if fields is None or not fields.is_dead(key[len(prefix) :]):
+                yield key[len(prefix) :], value
+
+    def _expiring_hash(self, row: bytes) -> ExpiringHash | None:
+        is_expiring = row[:1] == ExpiringHash.letter and not row.endswith(layout.NO_NUMBERS)
+        return ExpiringHash(self._rows, 0, _content_of(row)) if is_expiring else None
 
     def _piece(self, row: bytes, start: bytes, at: int, weight_max: int) -> tuple[KeyPiece, bytes]:
         """A piece of a backup, and where the next one begins; empty if there is none."""
@@ -227,6 +238,8 @@ class Snapshot:
             piece = attrs.evolve(piece, length=piece.length + count)
             notes = _notes(stream, start)
         members, rest = self._members(row, start, weight_max, notes)
+        if (fields := self._expiring_hash(row)) is not None:
+            members = [[*x, b"%d" % fields.expiry_at(layout.digest_of(x[0]))] for x in members]
         return attrs.evolve(piece, members=members, at=min(at, piece.length)), rest
 
     def _members(

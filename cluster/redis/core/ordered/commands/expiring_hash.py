@@ -49,14 +49,17 @@ class ExpiringHash(RowHash):
 
     # ------------------------------------------------------------------ expiries
 
-    def expiry_at(self, digest: bytes) -> int | None:
-        """The expiry of the field with a digest; 0 if it has none, and None if it is dead."""
-        expiry_ms = layout.counter(self._rows, self._prefix + EXPIRY_OF + digest)
-        return None if 0 < expiry_ms <= self._dead_until_ms else expiry_ms
+    def expiry_at(self, digest: bytes) -> int:
+        """The expiry of the field with a digest; 0 if it has none."""
+        return layout.counter(self._rows, self._prefix + EXPIRY_OF + digest)
+
+    def is_dead(self, digest: bytes) -> bool:
+        """Whether the field with a digest has expired, and still has rows."""
+        return self._dead_until_ms > 0 and 0 < self.expiry_at(digest) <= self._dead_until_ms
 
     def expiries(self, names: Iterable[bytes]) -> dict[bytes, int]:
         """Those of some fields that exist, with their expiries; 0 means never."""
-        return {name: self.expiry_at(digest_of(name)) or 0 for name in self.among(names)}
+        return {name: self.expiry_at(digest_of(name)) for name in self.among(names)}
 
     def set_expiries(self, expiries: Mapping[bytes, int]) -> None:
         """Set when some existing fields expire; 0 means never."""
@@ -122,7 +125,7 @@ class ExpiringHash(RowHash):
 
     def __setitem__(self, name: bytes, value: bytes, /) -> None:
         """Set the value of a field, which keeps its expiry."""
-        if self._is_dead(digest_of(name)):
+        if self.is_dead(digest_of(name)):
             self.update([(name, value)])
         else:
             super().update([(name, value)])
@@ -165,14 +168,11 @@ class ExpiringHash(RowHash):
         """Copying the rest would lose its expiries."""
         return not self.first_expiry_ms and super()._is_mostly_removed(kept)
 
-    def _is_dead(self, digest: bytes) -> bool:
-        return self._dead_until_ms > 0 and self.expiry_at(digest) is None
-
     def _row(self, digest: bytes) -> bytes | None:
-        return None if self._is_dead(digest) else super()._row(digest)
+        return None if self.is_dead(digest) else super()._row(digest)
 
     def _items(self, rows: Iterable[bytes]) -> Iterator[tuple[bytes, bytes]]:
         items = super()._items(rows)
         if not self._dead_until_ms:
             return items
-        return (item for item in items if not self._is_dead(digest_of(item[0])))
+        return (item for item in items if not self.is_dead(digest_of(item[0])))

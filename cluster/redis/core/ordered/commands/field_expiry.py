@@ -71,7 +71,8 @@ def _request_in(
         elif option in flags:
             request.flags.add(option)
         else:
-            raise CommandError(f"ERR unknown argument: {word[:128].decode(errors='replace')}")
+            shown = word[:128].rstrip(b"\r\n").decode(errors="replace")
+            raise CommandError(f"ERR unknown argument: {shown}")
     if not request.fields:
         raise CommandError("ERR missing FIELDS argument")
     return request
