@@ -63,10 +63,10 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version-file: .python-version
-      - name: Install Redis 7.2
+      - name: Install Redis 8.8
         if: matrix.part == 'redis' || matrix.part == 'applications'
         run: |
-          conda create -y -p "$RUNNER_TEMP/redis" --override-channels -c conda-forge redis-server=7.2
+          conda create -y -p "$RUNNER_TEMP/redis" --override-channels -c conda-forge redis-server=8.8
           echo "REDIS_SERVER=$RUNNER_TEMP/redis/bin/redis-server" >>"$GITHUB_ENV"
       - name: Install HAProxy and micromamba
         if: matrix.part == 'tests' || matrix.part == 'applications'
@@ -81,11 +81,11 @@ jobs:
       - name: Install Sidekiq
         if: matrix.part == 'applications'
         run: sudo apt-get install -y ruby-sidekiq
-      - name: Get the tests of Redis 7.2
+      - name: Get the tests of Redis 7.4
         if: matrix.part == 'suites'
         run: |
           sudo apt-get update
           sudo apt-get install -y tcl
-          git clone --depth 1 --branch 7.2.11 https://github.com/redis/redis "$RUNNER_TEMP/redis"
+          git clone --depth 1 --branch 7.4.11 https://github.com/redis/redis "$RUNNER_TEMP/redis"
           echo "REDIS_SOURCE=$RUNNER_TEMP/redis" >>"$GITHUB_ENV"
       - run: .ci/nightly ${{ matrix.part }}

@@ -25,10 +25,14 @@ OTHERS = {
     "test_slowlog": "sets the threshold by CONFIG SET",
 }
 """Tests of features that a cache does not need: the beginning of their names, and the reason."""
+OF_REDIS_8 = ("test_hgetdel", "test_hgetex", "test_hsetex")
+"""Nodes have these commands, although they report an earlier version."""
 
 
 def pytest_collection_modifyitems(items):
     for item in items:
+        if item.name.startswith(OF_REDIS_8):
+            item.own_markers[:] = [each for each in item.own_markers if each.name != "skipif"]
         for name, why in OTHERS.items():
             if item.name.startswith(name):
                 item.add_marker(pytest.mark.skip(reason=why))

@@ -79,7 +79,9 @@ def words_for(argument, group, rng):
 def ways_of(words):
     """The pipelines that send a call alone, in a transaction and in a script."""
     key = next((word for word in words[1:] if word in KEYS), "absent")
-    return [words], [["multi"], words, ["exec"]], [["eval", HIDING, "1", key, *words]]
+    ways = [[words], [["eval", HIDING, "1", key, *words]]]
+    # Redis 8 omits the reply to a failed login in a transaction, so its client would wait for ever.
+    return ways if words[0] in ("auth", "hello") else [*ways, [["multi"], words, ["exec"]]]
 
 
 def has_failed(answer):

@@ -1,10 +1,11 @@
 """Runs Redis' own unit tests against a cluster of three node processes.
 
-    apt-get source redis        # or any other copy of its source, of release 7.0 or 7.2
-    python tests/redis/unit.py redis-7.0.15 [--ordered | --ordered-port]
+    git clone --depth 1 --branch 7.4.11 https://github.com/redis/redis
+    python tests/redis/unit.py redis [--ordered | --ordered-port]
 
 They need `tclsh`. After the directory you can name files, such as `type/hash`; otherwise all of
-`FILES` are run. `unit.tcl` says which tests are skipped.
+`FILES` are run. Release 8.8 has more tests in `type/hash` and `type/hash-field-expire`.
+`unit.tcl` says which tests are skipped.
 """
 
 import argparse

@@ -32,6 +32,12 @@ lappend ::skiptests {/^Fuzzing dense} {/^PFCOUNT multiple-keys merge} {/PFCOUNT 
 lappend ::skiptests {/increase dirty}
 # It turns answers off by CLIENT REPLY, and would wait for ever behind the error.
 lappend ::skiptests {/^PubSubShard with CLIENT REPLY}
+# These expect to see or count fields that have expired, or the statistics of their removal.
+lappend ::skiptests {/^Lazy Expire - (fields are lazy|HLEN does|verify various)} \
+    {/HSCAN with mostly expired} {/HRANDFIELD deletes all expired} {/with PERSIST'd field} \
+    {/listpack converts to ht and active} {/^Statistics - .* expire increments}
+# These give fields 5 to 100 ms, and several commits must fit into that time.
+lappend ::skiptests {/RENAME hash with fields to be} {/listpack object encoding} {/Hashes with HFEs}
 set ::test_server_fd none
 set ::missing {[Uu]nknown (Redis )?command|unknown subcommand|needs an ordered database|node options are set|nodes do not track}
 
@@ -43,6 +49,8 @@ rename r command_of_test
 proc r {args} {
     # Options that choose how values are kept in memory have no counterpart, and change no answer.
     if {[string match -nocase "config set *-max-*" $args]} {return OK}
+    # Nor can the removal of expired fields be turned off. Nodes never show such a field.
+    if {[string match -nocase "debug set-active-expire *" $args]} {return OK}
     set answer [command_of_test {*}$args]
     if {[regexp $::tests_of_woken_pops $::cur_test] && [lindex $args 0] in {lpush rpush}} {
         wait_for_blocked_clients_count 0 1000
@@ -137,6 +145,8 @@ foreach file $server_files {
     set tests [string map {"foreach is_eval {0 1}" "foreach is_eval {1}"} [read $channel]]
     # Of the tests of shard channels, only the last ones need servers of their own.
     regsub {pubsubshard external:skip} $tests pubsubshard tests
+    # Most tests of expiring fields need neither.
+    regsub -all {"external:skip needs:debug"} $tests {"hash"} tests
     close $channel
     if {[catch $tests error]} {
         send_data_packet none err "$file (outside of a test): $error"

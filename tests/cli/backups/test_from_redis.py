@@ -19,6 +19,7 @@ from tests.cli.kit.fake_shell import World
 from tests.cluster.kit.memory_cluster import memory_cluster
 
 URL = "redis://127.0.0.1"
+FIELD_TIMES = {(b"fading", b"f"): FAR_MS, (b"fading", b"gone"): -2, (b"faded", b"gone"): -2}
 
 
 def encoded(answer):
@@ -76,10 +77,10 @@ class Redis:
         size = len(value or ()) // (2 if kind in {b"hash", b"zset"} else 1)
         return {
             **dict.fromkeys(("STRLEN", "LLEN", "HLEN", "SCARD", "ZCARD", "XLEN"), size),
-            **dict.fromkeys(("GET", "LRANGE", "HGETALL", "SMEMBERS", "ZRANGE", "HKEYS"), value),
+            **dict.fromkeys(("GET", "LRANGE", "HGETALL", "SMEMBERS", "ZRANGE"), value),
             "TYPE": kind, "PTTL": left_ms, "DBSIZE": len(self.keys), "AUTH": b"OK",
             "XINFO": value, "PEXPIRETIME": "ERR unknown command", "TIME": "NOPERM no",
-            "HPTTL": [5 if first == b"fading" else -1],
+            "HPEXPIRETIME": [FIELD_TIMES.get((first, field), -1) for field in more[2:]],
         }[name]  # fmt: skip
 
 
@@ -321,7 +322,35 @@ async def test_an_import_says_how_django_can_find_the_keys_of_a_numbered_databas
 @pytest.mark.slow
 @virtual()
 async def test_a_hash_is_left_out_if_the_expiry_of_its_fields_may_not_be_read(monkeypatch):
-    Redis(monkeypatch, {0: {b"h": (b"hash", [b"f", b"v"], -1)}}, HPTTL="NOPERM no")
+    Redis(monkeypatch, {0: {b"h": (b"hash", [b"f", b"v"], -1)}}, HPEXPIRETIME="NOPERM no")
     async with memory_cluster(1) as cluster:
         ran = await run(cluster, "import", URL)
     assert (ran.code, ran.out) == (1, b"1 left out\n")
+
+
+@pytest.mark.slow
+@virtual()
+@pytest.mark.parametrize("answers", [{}, {"INFO": "NOPERM no"}], ids=["info", "no-info"])
+async def test_fields_keep_their_expiries_in_an_ordered_database(monkeypatch, answers):
+    keys = {
+        b"fading": (b"hash", [b"f", b"1", b"kept", b"2", b"gone", b"3"], -1),
+        b"faded": (b"hash", [b"gone", b"3"], -1),
+        b"plain": (b"hash", [b"f", b"1"], -1),
+    }
+    Redis(monkeypatch, {0: keys}, **answers)
+    async with memory_cluster(1, **SMALL) as cluster:
+        ran = await run(cluster, "import", f"{URL}/0", "--database", "16")
+        assert (ran.code, ran.out, ran.err) == (0, b"2 written, 1 expired\n", "")
+        times = ["hpexpiretime", "fading", "fields", 3, "f", "kept", "gone"]
+        assert await call(cluster, times) == [encoded([FAR_MS, -1, -2])]
+        assert await call(cluster, ["hget", "fading", "f"], ["hget", "plain", "f"]) == [b"1", b"1"]
+
+
+@pytest.mark.slow
+@virtual()
+@pytest.mark.parametrize("database", ["0", "16"])
+async def test_hashes_are_copied_from_a_redis_without_field_expiry(monkeypatch, database):
+    Redis(monkeypatch, {0: {b"h": (b"hash", [b"f", b"v"], -1)}}, HPEXPIRETIME="ERR unknown command")
+    async with memory_cluster(1, **SMALL) as cluster:
+        ran = await run(cluster, "import", f"{URL}/0", "--database", database)
+    assert (ran.code, ran.out) == (0, b"1 written\n")

@@ -77,6 +77,13 @@ HASHES = (
     *("HEXISTS @h $any", "HSTRLEN @h $any", "HINCRBY @h n 1", "HINCRBYFLOAT @h f 0.5"),
     *("HMGET @h $some", "HRANDFIELD @h $batch WITHVALUES", "HSCAN @h 0 COUNT $batch"),
     *("HGETALL @h", "HKEYS @h", "HVALS @h", "HSET @h $pairs | HDEL @h $names"),
+    *("HSCAN @h 0 COUNT $batch NOVALUES", "HSET @h $pairs | HGETDEL @h FIELDS $batch $names"),
+    *("HEXPIRE @h 999 FIELDS $batch $some", "HTTL @h FIELDS $batch $some"),
+    "HPEXPIRE @h 999000 FIELDS 1 $one; HPTTL @h FIELDS 1 $one; HPERSIST @h FIELDS 1 $one",
+    "HEXPIREAT @h 9999999999 FIELDS 1 $any; HEXPIRETIME @h FIELDS 1 $any",
+    "HPEXPIREAT @h 9999999999000 FIELDS 1 $any; HPEXPIRETIME @h FIELDS 1 $any",
+    "HGETEX @h EX 999 FIELDS $batch $some",
+    "HSETEX @h EX 999 FIELDS $batch $pairs | HDEL @h $names",
 )
 SETS = (
     *("SISMEMBER @s $any", "SCARD @s", "SMISMEMBER @s $some", "SRANDMEMBER @s", "SMEMBERS @s"),
@@ -102,6 +109,7 @@ SORTED_SETS = (
 STREAMS = (
     *("XLEN @x", "XRANGE @x $number + COUNT 10", "XREVRANGE @x + - COUNT $batch", "XRANGE @x - +"),
     *("XREAD COUNT $batch STREAMS @x $mid", "XINFO STREAM @x", "XINFO GROUPS @x"),
+    "XREAD STREAMS @x +",
     *("XGROUP CREATE @x other 0; XGROUP DESTROY @x other", "XADD @x * f v"),
     (
         "XREADGROUP GROUP group me COUNT $batch STREAMS @x > | XPENDING @x group - + $batch | "

@@ -153,6 +153,15 @@ ORDERED_COMMANDS = {
             0,
         ),
     ],
+    (0, 11): [
+        (["HSET", "locks", "kept", "a"], ["HMGET", "locks", "kept", "held"], ["a", "b"]),
+        (
+            ["HSETEX", "locks", "PXAT", FAR_MS, "FIELDS", 1, "held", "b"],
+            ["HPEXPIRETIME", "locks", "FIELDS", 3, "held", "kept", "gone"],
+            [FAR_MS, -1, -2],
+        ),
+        (["HSETEX", "locks", "PX", 1, "FIELDS", 1, "gone", "c"], ["HLEN", "locks"], 2),
+    ],
 }
 """The same, for the ordered database alone."""
 

@@ -28,6 +28,11 @@ EVERYWHERE = {
     "COMMAND LIST FILTERBY PATTERN *": ("command|list", "unsupported"),
     "OBJECT IDLETIME half": ("object|idletime", "unsupported"),
     "PUBSUB NUMPAT x; PUBSUB CHANNELS a b": None,
+    "SET k v IFEQ a": ("set|ifeq", "unsupported"),
+    "MULTI; SET k v EX 9 ifdne 1; EXEC": ("set|ifdne", "unsupported"),
+    "EVAL redis.pcall('set','k','v','IFNE','a') 1 k": ("set|ifne", "unsupported"),
+    "CONFIG SET notify-keyspace-events Eo": ("config|set", "unsupported"),
+    "SET k v IF a; SET k IFEQ; SCAN 0 NOVALUES; CLIENT KILL MAXAGE 0; HGETDEL h FIELDS 2 a": None,
     "SCAN -1": ("scan", "unsupported"),
     "ZADD z 0x10 a": ("zadd", "unsupported"),
     "INCRBYFLOAT f 1e300": ("incrbyfloat", "unsupported"),
@@ -47,6 +52,7 @@ EVERYWHERE = {
 }
 BY_DATABASE = {
     0: {
+        "HEXPIRE h 1 FIELDS 1 a": ("hexpire", "wrong_database"),
         "BRPOP jobs 1": ("brpop", "wrong_database"),
         "MULTI; RENAME a b; EXEC": ("rename", "wrong_database"),
         "EVAL return(1) 2 a b": ("eval", "wrong_database"),
@@ -65,6 +71,13 @@ BY_DATABASE = {
         f"SET {HALF} v; WATCH {HALF}; UNWATCH; SADD s a; SRANDMEMBER s -10001": None,
         "BLPOP jobs 0x1": ("blpop", "unsupported"),
         f"MULTI; {APPEND}; EXEC": ("exec", "too_large"),
+        "BITOP DIFF1 a b c": ("bitop|diff1", "unsupported"),
+        "ZUNION 1 z AGGREGATE COUNT": ("zunion|count", "unsupported"),
+        "XADD x IDMPAUTO me * f v": ("xadd|idmpauto", "unsupported"),
+        "XTRIM x MAXLEN 5 ACKED": ("xtrim|acked", "unsupported"),
+        "XREADGROUP GROUP g c BLOCK 1 CLAIM 1 STREAMS x >": ("xreadgroup|claim", "unsupported"),
+        "XREAD MAXCOUNT 1 STREAMS x 0": ("xread|maxcount", "unsupported"),
+        "HEXPIRE h -1 FIELDS 1 a; HGETEX h EX 1 PERSIST FIELDS 1 a; XREAD STREAMS x +": None,
         "COPY a b DB 1": ("copy", "unknown"),
     },
 }

@@ -22,10 +22,10 @@ STREAM_NOTES = b"m\x80"
 """How the rows begin that hold the consumer groups of streams."""
 
 
-def comparable(name, answer):
+def comparable(name, words, answer):
     """An answer without the order of fields and members, which Redis leaves open."""
     if name in SCANS and isinstance(answer, list):
-        step = 1 if name == "sscan" else 2
+        step = 1 if name == "sscan" or b"NOVALUES" in words else 2
         return answer[0], sorted(answer[1][at : at + step] for at in range(0, len(answer[1]), step))
     is_unordered = name in ("hkeys", "hvals", *BY_CHANCE) and isinstance(answer, list)
     return sorted(answer) if is_unordered else answer
@@ -59,7 +59,7 @@ def test_commands_on_one_key_answer_as_in_an_ordinary_database(seed):
                 bracket = word[:1] if member != word else b""
                 words[at] = bracket + stem + member
         wanted, found = key(name, *words), store(f"{name} k", *words)
-        assert comparable(name, found) == comparable(name, wanted), (name, words)
+        assert comparable(name, words, found) == comparable(name, words, wanted), (name, words)
         assert store("TYPE k") == key("TYPE")
     assert_nothing_is_left(store)
 
