@@ -42,6 +42,7 @@ from cluster.redis.core.commands.syntax import check_flush, measured_key, wrong_
 from cluster.redis.core.commands.table import CommandFunctions
 from cluster.redis.core.object_command import inspect
 from cluster.redis.port.client import DEFAULT_USER, RespClient
+from cluster.redis.port.cluster_queries import ClusterQueries
 from cluster.redis.port.keyspace import Keyspace, matching, prefix_of, slices
 from cluster.redis.port.lua.runner import run_script
 from cluster.redis.port.ordered import FLUSH_OTHERS, OrderedAccess
@@ -62,8 +63,9 @@ class Services:
     """What all connections of a node share.
 
     Attributes:
-        store: the cluster.
-        keyspace: the keys of all databases.
+        records: the store of databases 0 to 15; None in a server with only the ordered port.
+        keys: the keys of those databases, or None likewise.
+        cluster: asks the nodes.
         access_control: authenticates clients, and checks what they may do.
         reports: answers questions about the node.
         scripts: runs scripts.
@@ -77,8 +79,9 @@ class Services:
         may_block: whether a command may wait. Within a transaction it may not.
     """
 
-    store: RecordStore
-    keyspace: Keyspace
+    records: RecordStore | None = attrs.field(alias="store")
+    keys: Keyspace | None = attrs.field(alias="keyspace")
+    cluster: ClusterQueries = attrs.Factory(lambda self: self.store, takes_self=True)
     access_control: AccessControl
     reports: Reports
     scripts: Scripts
@@ -90,6 +93,18 @@ class Services:
     reads_own: bool = False
     refuses_ordered: bool = False
     may_block: bool = True
+
+    @property
+    def store(self) -> RecordStore:
+        """`records`, for the commands of the cache port."""
+        assert self.records is not None, "a server without a store has only the ordered port"
+        return self.records
+
+    @property
+    def keyspace(self) -> Keyspace:
+        """`keys`, for the commands of the cache port."""
+        assert self.keys is not None, "a server without a store has only the ordered port"
+        return self.keys
 
 
 Handler: TypeAlias = Callable[[Services, RespClient, Sequence[bytes]], Awaitable[Answer]]
@@ -132,7 +147,8 @@ async def _reset(services: Services, client: RespClient, _: Sequence[bytes]) -> 
 
 @HANDLERS.executes("readonly")
 async def _readonly(services: Services, client: RespClient, _: Sequence[bytes]) -> Answer:
-    services.store.local.own.expect()
+    if services.records is not None:
+        services.records.local.own.expect()
     client.reads_own = True
     return OK
 
@@ -459,7 +475,7 @@ async def _flush_scripts(services: Services, client: RespClient, words: Sequence
     """SCRIPT FLUSH: forget this node's scripts, and the cluster's if the client may write them."""
     if [each.upper() for each in words] not in ([], [b"SYNC"], [b"ASYNC"]):
         raise CommandError("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
-    if client.principal is not None and client.principal.may((Scope.WRITE,), (b"",)):
+    if services.keys and client.principal and client.principal.may((Scope.WRITE,), (b"",)):
         try:
             await services.keyspace.flush_scripts()
         except ClusterError as error:
@@ -520,7 +536,7 @@ async def _waitaof(services: Services, client: RespClient, arguments: Sequence[b
 
 def _durability(services: Services, client: RespClient) -> Durability:
     node, refusals = services.ordered.node, services.reports.refusals
-    return Durability(node, services.store, refusals, client, may_block=services.may_block)
+    return Durability(node, services.cluster, refusals, client, may_block=services.may_block)
 
 
 # ---------------------------------------------------------------------- the node
@@ -542,7 +558,7 @@ async def _config(services: Services, client: RespClient, arguments: Sequence[by
 @HANDLERS.executes("info")
 async def _info(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
     channels = services.publisher.channels
-    command = InfoCommand(services.reports, services.store, services.keyspace, channels, client)
+    command = InfoCommand(services.reports, services.cluster, services.keys, channels, client)
     return await command.answer(arguments)
 
 
@@ -574,7 +590,7 @@ async def _object(services: Services, client: RespClient, arguments: Sequence[by
 
 
 async def _read_cell(services: Services, key: bytes) -> KeyCell:
-    (record,) = await services.store.read([key])
+    (record,) = await services.cluster.read([key])
     if isinstance(record, ClusterError):
         raise record
     return cell_of(record, services.wall_ms(), services.value_max)

@@ -17,8 +17,8 @@ from cluster.net.addresses import parse_address
 from cluster.parsing.option_table import release
 from cluster.redis.channels import Channels
 from cluster.redis.port.client import RespClient
+from cluster.redis.port.cluster_queries import ClusterQueries
 from cluster.redis.port.keyspace import DATABASES, Keyspace, database_of
-from cluster.redis.port.records.store import RecordStore
 from cluster.redis.port.reports.server import Reports
 
 VERSION: Final = b"7.4.0"
@@ -36,8 +36,8 @@ class InfoCommand:
     def __init__(
         self,
         reports: Reports,
-        store: RecordStore,
-        keyspace: Keyspace,
+        store: ClusterQueries,
+        keyspace: Keyspace | None,
         channels: Channels,
         client: RespClient,
     ) -> None:
@@ -180,7 +180,7 @@ class InfoCommand:
         if not self._client.may_read_all:
             return {}
         try:
-            if self._client.port is PortKind.ORDERED:
+            if self._keys is None or self._client.port is PortKind.ORDERED:
                 return await self._ordered()
             status = await self._own_status()
             are_few = status["keys"] <= FEW_KEYS and status["bytes"] <= FEW_BYTES
