@@ -47,7 +47,7 @@ from cluster.redis.core.commands.answers import (
     encoded,
 )
 from cluster.redis.core.commands.calls import discarded
-from cluster.redis.core.commands.cell import UNUSUAL_FLOAT, CommandError
+from cluster.redis.core.commands.cell import CommandError
 from cluster.redis.core.commands.table import SCRIPT, RedisCommand, Trait, kind_of, words_with
 from cluster.redis.core.ordered.commands.blocking import wait_of
 from cluster.redis.core.ordered.commands.database import runs
@@ -718,6 +718,12 @@ class OrderedCommands:
         """
         may_hang_up = not self._repeats.has_written
         before_s = self._running.blocked_s
+        if executed is None:
+            try:
+                wait_of(command, words)
+            except CommandError as error:  # the leader is not asked, so nothing else counts it
+                self._refusals.note(self._client, words, error.problem)
+                return encoded(error.problem)
         try:
             if command.name == "xread":
                 words = await self._from_last_entries(words)
@@ -732,8 +738,6 @@ class OrderedCommands:
                 waited_s = self._running.blocked_s - before_s
                 outcome = await self._run(self._new_pop, command, words, waited_s)
         except CommandError as error:
-            if error.problem == UNUSUAL_FLOAT:  # its timeout; the leader was not asked
-                self._refusals.note(self._client, words, error.problem)
             is_unknown = error.problem.effect is Effect.UNKNOWN
             if is_unknown and may_hang_up and self._is_pop_of_kombu(words):
                 self._client.is_leaving = True

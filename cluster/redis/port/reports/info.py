@@ -211,7 +211,7 @@ class InfoCommand:
             if row.get("keys"):
                 number = self._client.port.databases.index(row["database"])
                 line = "keys={keys},expires={expires},avg_ttl={avg_ttl_ms}"
-                line += ",subexpiry={subexpiry}" if "subexpiry" in row else ""
+                line += ",subexpiry={subexpiry}" if row.get("subexpiry") else ""
                 fields[f"db{number}"] = line.format_map(row)
         return fields
 

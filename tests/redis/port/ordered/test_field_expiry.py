@@ -79,6 +79,15 @@ async def test_expiries_survive_a_power_cut_and_end_without_a_client():
 
 
 @virtual()
+async def test_info_counts_the_hashes_with_expiring_fields():
+    """An import from this port relies on it."""
+    async with ordered(1) as (_, connect):
+        link = await connect("n1")
+        info = await say(link, "HSET plain f v", "HSETEX h EX 9 FIELDS 2 a 1 b 2", "INFO keyspace")
+        assert "db16:keys=2,expires=0,avg_ttl=0,subexpiry=1" in info
+
+
+@virtual()
 async def test_xread_with_plus_returns_the_last_entry_or_waits_for_one():
     async with ordered(1) as (_, connect):
         reader, writer = await connect("n1"), await connect("n1")
