@@ -49,6 +49,7 @@ class ActiveFaults:
 
     def __init__(self) -> None:
         self.by_id: Final[dict[str, ActiveFault]] = {}
+        self.on_end: Callable[[ActiveFault], None] = lambda _: None
 
     def add(self, fault_id: str, fault: ActiveFault) -> None:
         """Put a fault in force. If that raises, nothing has changed."""
@@ -64,6 +65,7 @@ class ActiveFaults:
                 self.by_id[others[-1]].apply()
             else:
                 fault.undo()
+            self.on_end(fault)
         return len(ended)
 
     def of(self, kind: str, subject: str) -> list[str]:

@@ -21,6 +21,7 @@ from cluster.gateway.arguments import Arguments
 from cluster.gateway.topics import Topic
 from cluster.management.active_faults import ActiveFault, ActiveFaults
 from cluster.management.control.lag_injector import LAG_INJECTOR, LAG_MS_MAX, Expire, Lag
+from cluster.management.control.story_problems import record_fault
 from cluster.net.addresses import parse_address
 from cluster.net.simulation.fault_rules import (
     DELAY_S_MAX,
@@ -104,6 +105,7 @@ class FaultsTopic:
         self._system: Final = system
         self._learn: Final = learn
         self._active: Final = faults.active
+        self._active.on_end = self._record_end
         self._tallies: Final[dict[str, FaultTally]] = {}
         """Of the latest faults by id, also after their end."""
         self._crashes = 0
@@ -153,6 +155,11 @@ class FaultsTopic:
         except ValueError as error:
             raise InvalidValue(f"{given.topic}: {error}") from None
         self._system.ref(LAG_INJECTOR).tell_control(Expire())
+        record_fault(self._system.trace, fault.text, 0.0, is_active=True)
+
+    def _record_end(self, fault: ActiveFault) -> None:
+        age_s = trio.current_time() - fault.began
+        record_fault(self._system.trace, fault.text, age_s, is_active=False)
 
     def _until(self, given: Arguments) -> float:
         if not given.has("for_s"):
@@ -331,6 +338,7 @@ class FaultsTopic:
         except NoSuchActor as error:
             raise InvalidValue(f"{given.topic}: {error}") from None
         self._crashes += 1
+        record_fault(self._system.trace, f"crash {path[1:]}", 0.0, is_active=False)
         return {"crashed": path}
 
     async def _freeze(self, given: Arguments, _: float) -> Any:
@@ -358,8 +366,8 @@ class FaultsTopic:
     ) -> str:
         """Begin a fault of the actor that the request names; returns its path."""
         path = self._path(given)
-        changes = (partial(_if_it_exists, each, path) for each in (apply, undo))
-        self._begin_here(given, path, f"{name} {path[1:]}", *changes)
+        begin, end = (partial(_if_it_exists, each, path) for each in (apply, undo))
+        self._begin_here(given, path, f"{name} {path[1:]}", begin, end)
         return path
 
     def _path(self, given: Arguments) -> str:

@@ -78,7 +78,7 @@ class LagInjector(Behaviour[LagMessage]):
                 self._lag_s = message.lag_s
                 self._block_timer.set(ctx, None)
             case Expire():
-                self._expiry_timer.set(ctx, None)
+                self._expiry_timer.fired()
                 self._expiry_timer.set(ctx, self._faults.expire(ctx.now()))
             case _Again():
                 self._block_timer.fired()

@@ -428,3 +428,13 @@ async def test_the_parts_of_a_fault_are_reported_once_and_end_together(world):
     assert [each["id"] for each in await reported(world)] == ["a"]
     assert await world.do("stop", id="a") == {"ended": 2}
     assert world.faults.table.rules() == []
+
+
+@broken
+async def test_the_story_has_a_fault_that_ended_between_two_reviews(world):
+    await world.add(text="cut n1 -> n2", for_s=0.5)
+    await trio.sleep(1)
+    story = await world.control.answer("story", {}, 1.0)
+    begun, ended = [str(each) for each in story["episodes"] if "cut n1 -> n2" in str(each)]
+    assert "active" in begun
+    assert "ended" in ended
