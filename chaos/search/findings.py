@@ -91,7 +91,9 @@ def first_notice(result: TrialResult) -> str:
     if not (result.faults and is_repeatable(result)):
         return ""
     run = result.run
-    reason = run.error.partition("\nTraceback")[0] or "; ".join(each.text for each in run.violations)
+    reason = run.error.partition("\nTraceback")[0] or "; ".join(
+        each.text for each in run.violations
+    )
     return f"seed {run.seed} has failed, and is now replayed and shrunk:\n{reason}"
 
 

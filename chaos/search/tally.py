@@ -106,7 +106,7 @@ class Tally:
         if points:
             calls += f"; {_counted(self.systematic_runs, 'systematic run')} covered {covered:,} of "
             calls += _counted(points, "fault point")
-            calls += f" ({untried:,} more are possible: see systematic_runs)" * bool(untried)
+            calls += f" ({untried:,} more runs are possible: see systematic_runs)" * bool(untried)
         return f"{_counted(self.seeds, 'seed')}, {faults}; {calls}"
 
     def _lines_text(self) -> str:

@@ -8,6 +8,8 @@ import threading
 import traceback
 import zlib
 from collections.abc import Iterable
+from functools import lru_cache
+from importlib import _bootstrap
 from types import FrameType
 from typing import Any, Final
 from weakref import WeakValueDictionary
@@ -141,9 +143,9 @@ def point_in(moment: str, stack: Iterable[tuple[FrameType, int]]) -> Point:
     for frame, line in stack:
         if frame.f_code.co_qualname in ROOTS:
             break
-        if is_users(frame) and not _module(frame).startswith(CLIENTS):
+        if _is_caller(module := _module(frame)):
             is_installed = "-packages" in frame.f_code.co_filename
-            if not (is_installed or _module(frame).startswith(PLUMBING)):  # it may generate code
+            if not (is_installed or module.startswith(PLUMBING)):  # it may generate code
                 own = frame, line
                 break
             libraries.append((frame, line))
@@ -156,6 +158,11 @@ def point_in(moment: str, stack: Iterable[tuple[FrameType, int]]) -> Point:
         moment, *_located(*own or libraries[0]), library=library, library_source=source,
         caller=_caller(), path=path,
     )  # fmt: skip
+
+
+@lru_cache(maxsize=4096)
+def _is_caller(module: str) -> bool:
+    return module.partition(".")[0] not in NOT_THE_USERS and not module.startswith(CLIENTS)
 
 
 def _caller() -> int:
@@ -178,6 +185,8 @@ def _located(frame: FrameType, line: int) -> tuple[str, str]:
 
 def is_importing() -> bool:
     """Whether the caller is importing a module, which only the first of several runs does."""
+    if not vars(_bootstrap)["_module_locks"]:  # no thread is, so skip the search of the stack
+        return False
     frame: FrameType | None = sys._getframe()  # noqa: SLF001 - documented
     while frame is not None and frame.f_code.co_name != "_load_unlocked":
         frame = frame.f_back

@@ -60,7 +60,7 @@ PRIVATE_NAMES: Final = (
     Names("concurrent.futures:ThreadPoolExecutor", "_counter _work_queue _threads _shutdown"),
     Names("concurrent.futures:ThreadPoolExecutor", "_idle_semaphore"),
     Names("concurrent.futures.thread", "_threads_queues _WorkItem"),
-    Names("importlib._bootstrap", "_load_unlocked _find_and_load"),
+    Names("importlib._bootstrap", "_load_unlocked _find_and_load _module_locks"),
     Names("multiprocessing.util:Finalize", "_key"),
     Names("multiprocessing.util", "_exit_function"),
     Names("threading", "_counter"),

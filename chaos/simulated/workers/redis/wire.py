@@ -21,7 +21,7 @@ from chaos.simulated.workers.boundary import USE_A_FAKE, Fixtures, Host, refusal
 from chaos.simulated.workers.escapes import REDIS_CLIENTS, is_in_redis_client
 from chaos.simulated.workers.loop_bridge import in_trio
 from chaos.simulated.workers.origins import logical_stack
-from chaos.simulated.workers.points import BEFORE_REQUEST, Point, point_here
+from chaos.simulated.workers.points import BEFORE_REQUEST, Point, point_here, point_in
 from chaos.simulated.workers.process import Process
 from chaos.simulated.workers.redis.commands import SentCommand, take_values
 from chaos.simulated.workers.redis.server import RelayedConnection
@@ -143,8 +143,10 @@ class WorkerWire(Wire):
                 each.sent_s = simulation.world.now_s()
 
         if not all(each.is_handshake for each in commands):
-            modules = {frame.f_globals.get("__name__") for frame, _ in logical_stack()}
-            here, is_lock = point_here(BEFORE_REQUEST), not modules.isdisjoint(LOCK_MODULES)
+            stack = [*logical_stack()]
+            modules = {frame.f_globals.get("__name__") for frame, _ in stack}
+            here, is_lock = point_in(BEFORE_REQUEST, stack), not modules.isdisjoint(LOCK_MODULES)
+            del stack  # it holds this frame, and would keep all local variables alive
             here = attrs.evolve(here, timeout_s=self.timeout_s or 0.0, is_lock=is_lock)
             block_on(process, partial(visit, here))
         self._link.send(commands)
@@ -186,4 +188,5 @@ class WorkerWire(Wire):
                     await trio.lowlevel.checkpoint()
 
         if ended and process.is_alive and current_worker_thread() is not None:
-            block_on(process, partial(visit, point_here("")))
+            has_message = any(not command.sent_s for command, _ in ended)  # others have a place
+            block_on(process, partial(visit, point_here("") if has_message else Point("", "", "")))
