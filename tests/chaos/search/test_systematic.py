@@ -15,6 +15,7 @@ import chaos.search.findings
 import chaos.search.systematic
 from chaos.search.findings import SearchFinding, shrink
 from chaos.search.trials import SeedTrial, play_systematically
+from cluster.client.blocking import connect
 from tests.chaos.kit.applications import player
 from tests.chaos.search.test_pytest import run_pytest
 
@@ -136,6 +137,23 @@ def test_no_pause_outlasts_the_ttl_of_an_unused_key():
         assert await world.run_worker(store.get, "session")
 
     assert sweep(scenario)[0] is None
+
+
+def test_a_pause_outlasts_a_ttl_that_only_the_nodes_know():
+    def read():
+        with connect("cache:7946") as cache:
+            assert not cache.get("token") or cache.get("token")
+
+    async def scenario(world):
+        async with world.cache() as cache:
+            await cache.set("token", 1, ttl=900)
+        world.supervisor.simulation.points.clear()  # as if a fixture had set it
+        async with world.random_faults("pause", max_ttl=900):
+            await world.run_worker(read)
+
+    failure, _ = play_systematically(1, 20, player(scenario))
+    assert failure.origin.startswith("AssertionError")
+    assert "past the TTL of 'token'" in failure.faults[0].text
 
 
 def calls_in_report(scenario):
