@@ -29,6 +29,7 @@ NODE_BYTES: Final = "node_bytes"
 
 WITHIN_LIMITS: Final = ""
 
+_SPARE_DICTS: Final = 2048
 _SIZE_BYTES: Final = 4
 """Length of a hint's second field, which holds the wire size of the key and the record."""
 
@@ -113,7 +114,7 @@ class _Bucket:
 
     since: float
     """When the first hint was added."""
-    hints: dict[bytes, bytes] = attrs.field(factory=dict)
+    hints: dict[bytes, bytes]
     size_bytes: int = 0
 
 
@@ -155,6 +156,8 @@ class HintStore:
         self._limits: Final = limits
         self._ledger: Final = ledger
         self._targets: dict[NodeId, _Target] = {}
+        self._spare_dicts: Final[list[dict[bytes, bytes]]] = [{} for _ in range(_SPARE_DICTS)]
+        """Dicts for buckets. The garbage collector skips those that exist before a node serves."""
         self.size_bytes = 0
 
     def add(self, node: NodeId, partition: int, key: bytes, record: bytes, now: float) -> str:
@@ -186,7 +189,8 @@ class HintStore:
         if target is None:
             target = self._targets[node] = _Target()
         if bucket is None:
-            bucket = target.buckets[partition] = _Bucket(now)
+            hints = self._spare_dicts.pop() if self._spare_dicts else {}
+            bucket = target.buckets[partition] = _Bucket(now, hints)
             self._ledger.opened(node)
         if held is None:
             target.count += 1
@@ -260,7 +264,10 @@ class HintStore:
         return count
 
     def _close(self, node: NodeId, target: _Target, partition: int) -> None:
-        del target.buckets[partition]
+        hints = target.buckets.pop(partition).hints
+        hints.clear()
+        if len(self._spare_dicts) < _SPARE_DICTS:
+            self._spare_dicts.append(hints)
         self._ledger.closed(node)
         if not target.buckets:
             del self._targets[node]

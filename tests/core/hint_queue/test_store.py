@@ -12,6 +12,7 @@ from cluster.core.hint_queue.store import (
     HintLimits,
     HintStore,
 )
+from tests.kit.memory import reachable
 
 STAMP_AND_SIZE_BYTES = 20
 """What a hint keeps of its record."""
@@ -181,3 +182,12 @@ def test_the_ledger_knows_who_is_behind_when_the_store_is_lost():
     ledger.in_hand = "n3"
     assert ledger.lost() == (["n2", "n3"], 2)
     assert ledger.lost() == ([], 0)
+
+
+def test_hints_are_kept_in_dicts_that_the_collector_can_skip_from_the_start():
+    store = HintStore(HintLimits(), HintLedger())
+    original = reachable(store)
+    for key in (b"first", b"second"):
+        store.add("n2", 0, key, record(1), 0.0)
+        assert [list(each) for each in original if type(each) is dict and key in each] == [[key]]
+        assert store.drop("n2", 0) == 1
