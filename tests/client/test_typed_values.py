@@ -66,7 +66,8 @@ async def test_a_value_has_its_stored_form_and_is_shown_everywhere(value, conten
     record = record_of(stored, 0)
     back = CODEC.decode(record)
     assert (back, repr(back)) == (row, repr(row))
-    assert content_of(record) == {"text": repr(row), "is_cut": False, "source": None}
+    shown = {"text": repr(row), "is_cut": False, "source": None, "is_structured": True}
+    assert content_of(record) == shown
     packed = stored[1:]  # without the byte that names the encoding
     assert json.loads(as_json(await checked(packed))) == {"field": [content]}
     assert json.loads(json_text(row)) == {"field": [content]}

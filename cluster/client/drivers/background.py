@@ -174,8 +174,10 @@ class _StopSignal:
             bell.settimeout(seconds)
             try:
                 bell.recv(1)
-            except OSError as error:  # a descriptor limit of 0 forbids the wait, so give up
-                return self.is_set or not isinstance(error, TimeoutError)
+            except TimeoutError:
+                pass
+            except OSError:  # a descriptor limit of 0 forbids the wait, so calls must check
+                return True
         return self.is_set
 
 

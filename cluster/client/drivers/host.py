@@ -112,7 +112,7 @@ class UniqueRandom(random.Random):
 def _drop_unfinished_imports() -> None:
     """In a forked child, forget our modules that another thread of the parent was importing.
 
-    The client imports many modules on first use. That thread does not exist in the child, which
+    The client imports many modules as it connects. That thread does not exist in the child, which
     would wait forever for its import lock. Python has no public API for these locks.
     """
     with suppress(AttributeError):  # if the private names change, only this rare case is affected

@@ -188,7 +188,6 @@ import sys
 import threading
 from cluster.client.blocking import connect
 
-cache = connect(*sys.argv[1:], timeout=60)
 parent, importing, forked = os.getpid(), threading.Event(), threading.Event()
 
 
@@ -205,7 +204,8 @@ def pause(event, _arguments):
 
 
 def use(who):
-    for number in range(100):  # the direct path is imported after the first keys
+    cache = connect(*sys.argv[1:], timeout=60)  # imports the direct path
+    for number in range(100):
         cache.set(who, number)
 
 
