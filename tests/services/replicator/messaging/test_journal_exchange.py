@@ -52,7 +52,7 @@ class Journal:
         """End a batch of messages at this time, and return the time for which the timer is set."""
         self.time.now, self.time.wall_ms = now, int(1000 * now)
         delays = []
-        ctx = SimpleNamespace(now=lambda: now, set_timer=lambda _, s, __: delays.append(s))
+        ctx = SimpleNamespace(path="", now=lambda: now, set_timer=lambda _, s, __: delays.append(s))
         self.exchange.answer_question(ctx)
         return now + delays[0] if delays else None
 
