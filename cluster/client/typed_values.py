@@ -28,7 +28,7 @@ _READERS: Final[Mapping[str, Callable[[Any], Any]]] = {
     "frozenset": frozenset,
     "frozendict": frozendict,
 }
-_CONTENTS: Final = {"set": list, "frozenset": list, "frozendict": dict}
+_CONTENTS: Final[Mapping[str, Any]] = {"set": list, "frozenset": list, "frozendict": dict}
 """What each collection is stored as. All other types are stored as a string."""
 _NAMES: Final = {
     **{f"datetime.{name}": name for name in ("datetime", "date", "time", "timedelta")},
