@@ -59,7 +59,11 @@ def with_causes(situation: Situation, findings: Sequence[Finding]) -> list[Findi
     for each in problems.values():
         if each.caused_by:  # its check knows the cause
             roots[each.check] = roots.get(each.caused_by, each.caused_by)
-    return [attrs.evolve(each, caused_by=roots.get(each.check, "")) for each in findings]
+    linked = [attrs.evolve(each, caused_by=roots.get(each.check, "")) for each in findings]
+    return [  # there is nothing to repair in a drill
+        attrs.evolve(x, advice=problems[x.caused_by].advice) if x.caused_by == Check.FAULTS else x
+        for x in linked
+    ]
 
 
 def _fault_rules(situation: Situation, _failures: Sequence[str]) -> Iterator[_Rule]:

@@ -265,3 +265,4 @@ def test_a_drill_is_reported_and_explains_only_what_it_can_cause(kind, nodes, is
     found = {each.check: attrs.asdict(each) for each in diagnose(survey)}
     assert found[Check.FAULTS]["seen"] == "a drill (9 s left)"
     assert found[Check.LINKS]["caused_by"] == (Check.FAULTS if is_cause else "")
+    assert ("fault clear" in found[Check.LINKS]["advice"]) is is_cause

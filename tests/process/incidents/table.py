@@ -402,7 +402,10 @@ _ROWS = (
     ),
     Incident(
         leaked_connections,
-        Cause({"members answer", "connections_full"}, {*OUTAGE, "refuses_many_connections"}),
+        Cause(
+            {"members answer", "connections_full", "connections are admitted", "client_connection"},
+            {*OUTAGE, "refuses_many_connections"},
+        ),
         silent=("traces",),  # `unlisted_failures` checks the refusals
         own_options={"n3": ("--open-files", str(OPEN_FILES))},
     ),
