@@ -281,8 +281,8 @@ class WorkerSupervisor:
 
     def activate(self) -> None:
         """Start redirecting application code to the simulation. This is idempotent."""
-        check_support()
         if not self.is_active:
+            check_support()
             self.is_active = True
             scenario = Process(self.simulation, "the scenario")
             self.patches.push(scenario.at_exit)
@@ -302,16 +302,18 @@ class WorkerSupervisor:
         self._adapt()
 
     def _adapt(self) -> None:
-        for name in [name for name in self._adapters if name in sys.modules]:
-            if adapt := self._adapters.pop(name, None):  # an adapter's own imports lead here too
-                adapt(self.patches)
+        # They are removed first, because checking and adapting import modules too.
+        due = [self._adapters.pop(name) for name in [*self._adapters] if name in sys.modules]
+        check_support()
+        for adapt in due:
+            adapt(self.patches)
 
     def _import(self, _: Process, load: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
         """Adapt a library that is imported during the run, so that the first run is like others."""
         __tracebackhide__ = True
         module = load(*args, **kwargs)
         if any(name in sys.modules for name in self._adapters) and not is_importing():
-            on_loop(self.activate)
+            on_loop(self._adapt)
         return module
 
     def simulate_redis(self, addresses: Addresses = True) -> None:
