@@ -3,14 +3,15 @@
 import math
 from collections.abc import Callable, Sequence
 from itertools import count
-from types import SimpleNamespace
-from typing import Any, Final
+from typing import Any, Final, override
 
 import trio
 
+from actors import Ref
 from actors.tracing import TraceLog
 from chaos.simulated.workers.redis.memory_state import VALUE_MAX, MemoryState
 from chaos.simulated.workers.redis.refusals import RefusingState
+from cluster.client import Consistency
 from cluster.config.redis_ports import PortKind
 from cluster.core.telemetry.metrics import Registry
 from cluster.gateway.access.access_control import AccessControl
@@ -30,16 +31,21 @@ from cluster.redis.messages import (
     StoreEventSetting,
     SurveyEvents,
 )
+from cluster.redis.port.client import RespClient
 from cluster.redis.port.command_log import CommandLog
 from cluster.redis.port.connection.executor import RespConnection
 from cluster.redis.port.handlers import Services
 from cluster.redis.port.ordered import OrderedAccess, OrderedCall
+from cluster.redis.port.pipelines import PipelineStream
 from cluster.redis.port.publisher import Publisher
 from cluster.redis.port.records.repeats import RepeatGuard
 from cluster.redis.port.reports.durability import Durability
 from cluster.redis.port.reports.refusals import RefusalLog
 from cluster.redis.port.reports.server import Reports
 from cluster.redis.port.scripts import Scripts
+from cluster.redis.port.transactions.execution import Transactions
+from cluster.services.inboxes import NodeRefs
+from cluster.services.node_clock import NodeClock
 from cluster.services.node_context import NodeContext
 
 SETTINGS: Final = {"appendonly": "no", "maxclients": "10000", "proto-max-bulk-len": str(VALUE_MAX)}
@@ -55,26 +61,24 @@ _IN_INFO: Final = {
 
 def build_services(server: MemoryState) -> Services:
     """Return what the connections of a server share."""
-    environment = server.environment
-    store: Any = _Store(server)
-    refs: Any = SimpleNamespace(
-        ordered=_Requests(server), front_door=SimpleNamespace(tell=lambda _: True), journal=None
-    )
+    environment, cluster, registry = server.environment, _Cluster(server), Registry()
     node = NodeContext(
-        node_id=server.name, boot=1, environment=environment, registry=Registry(), refs=refs,
-        new_id=count(1).__next__, trace=TraceLog(server.name, prefix=1),
-        log=lambda *_, **__: True, happened=lambda *_: None,
+        node_id=server.name, boot=1, registry=registry, new_id=count(1).__next__,
+        environment=NodeClock(environment, server.name, 0, registry, lambda *_: None),
+        refs=NodeRefs.found_by(lambda name: _Actor(name, server), absent=["journal"]),
+        trace=TraceLog(server.name, prefix=1), log=lambda *_, **__: True, happened=lambda *_: None,
     )  # fmt: skip
-    publisher = _Publisher(node, server.channels, store)
-    scripts = Scripts(store, server.rng, server.script_limits)
+    publisher = _Publisher(node, server.channels, cluster)
+    scripts = Scripts(None, server.rng, server.script_limits)
     log, refusals = CommandLog(node), _Refusals(node, server.note_refusal)
     return Services(
-        store=store,
-        keyspace=store,
+        store=None,
+        keyspace=None,
+        cluster=cluster,
         access_control=AccessControl(
-            server.name, Identities(), environment, node.registry, threads=False
+            server.name, Identities(), node.environment, registry, threads=False
         ),
-        reports=Reports(store, log, environment.now, SETTINGS, SENTINEL, refusals=refusals),
+        reports=Reports(cluster, log, environment.now, SETTINGS, SENTINEL, refusals=refusals),
         scripts=scripts,
         publisher=publisher,
         ordered=_Access(server, node, scripts, publisher),
@@ -87,17 +91,21 @@ def build_services(server: MemoryState) -> Services:
 class MemoryPortConnection(RespConnection):
     """The port's connection, which also follows the state of its server."""
 
-    def __init__(self, server: MemoryState, *arguments: Any) -> None:
-        super().__init__(*arguments, repeats=_PlainErrors())  # type: ignore[misc]  # they end before it
+    def __init__(
+        self, server: MemoryState, services: Services, transactions: Transactions,
+        client: RespClient, stream: PipelineStream, start: Callable[[], object],
+    ) -> None:  # fmt: skip
+        super().__init__(services, transactions, client, stream, start, _PlainErrors())
         self._server: Final = server
         self._wrote_at_s = -math.inf
         """When its last write ended, which is what WAIT waits for. Infinite during a write."""
 
+    @override
     async def answer(self, requests: Sequence[Sequence[bytes]] = ()) -> None:
-        """See `RespConnection.answer`."""
         await super().answer(requests)
         self._wrote_at_s = min(self._wrote_at_s, self._server.environment.now())
 
+    @override
     def _refusal(self, command: RedisCommand, words: Sequence[bytes]) -> Problem | None:
         if command.is_write:
             self._wrote_at_s = math.inf
@@ -106,6 +114,7 @@ class MemoryPortConnection(RespConnection):
             command, words, is_queued=is_queued
         )
 
+    @override
     async def _handle(self, name: str, arguments: Sequence[bytes], services: Services) -> Answer:
         if name in ("wait", "waitaof"):
             return await self._wait(name, arguments, services)
@@ -121,7 +130,7 @@ class MemoryPortConnection(RespConnection):
         if RefusingState.READONLY in self._server.refusals:
             return Problem(_WAIT_AT_REPLICA.format(name.upper()), cause=ErrorCause.CLUSTER)
         durability = _Durability(
-            services.ordered.node, services.store, services.reports.refusals, self._client,
+            services.ordered.node, services.cluster, services.reports.refusals, self._client,
             may_block=services.may_block,
         )  # fmt: skip
         try:
@@ -139,22 +148,28 @@ class MemoryPortConnection(RespConnection):
 class _PlainErrors(RepeatGuard):
     """Unlike a node, Redis sends LOADING even if the client may then repeat a write."""
 
-    def may_be_repeated(self, **_: bool) -> bool:
+    @override
+    def may_be_repeated(self, *, is_answered: bool, is_followed: bool) -> bool:
         return True
 
 
 class _Durability(Durability):
+    @override
     async def _members_and_copies(self) -> tuple[list[str], int]:
         return [], COPIES
 
-    async def _count_disks(self, *_: Any, **__: Any) -> int:
+    @override
+    async def _count_disks(self, *_: object, **__: object) -> int:
         return 0
 
 
 class _Publisher(Publisher):
     """A single server is its own majority."""
 
-    _needed = 0
+    @property
+    @override
+    def _needed(self) -> int:
+        return 0
 
 
 class _Refusals(RefusalLog):
@@ -162,7 +177,8 @@ class _Refusals(RefusalLog):
         super().__init__(node)
         self._note: Final = note
 
-    def _record(self, refusal: RefusedCommand, error: str, *_: Any, **__: Any) -> None:
+    @override
+    def _record(self, refusal: RefusedCommand, error: str, *_: object, **__: object) -> None:
         self._note(refusal, error)
 
 
@@ -175,6 +191,7 @@ class _Access(OrderedAccess):
         super().__init__(node, scripts, publisher, redeliver="none")
         self._server: Final = server
 
+    @override
     async def run(self, call: OrderedCall) -> None:
         began_s = trio.current_time()
         outcome = await self._server.database(call.request.database).run(call)
@@ -183,13 +200,19 @@ class _Access(OrderedAccess):
         self._end_calls([call], ended, began_s, now_s)
 
 
-class _Requests:
-    """Answers the port's other requests to the actor `ordered`."""
+class _Actor(Ref[Any]):
+    """Stands for a node's actors. It answers as `ordered` does, and ignores mere notices."""
 
-    def __init__(self, server: MemoryState) -> None:
+    def __init__(self, path: str, server: MemoryState) -> None:
+        self.path = path
         self._server: Final = server
 
-    async def ask(self, request: object, **_: object) -> object:
+    @override
+    def tell(self, message: object, **_: int) -> bool:
+        return True
+
+    @override
+    async def ask(self, request: object, **_: object) -> Any:
         server = self._server
         match request:
             case ListDatabases():
@@ -209,25 +232,17 @@ class _Requests:
         raise NotImplementedError(type(request).__name__)
 
 
-class _Store:
-    """Stands for the cluster, where a node shares its scripts and asks for its status."""
+class _Cluster:
+    """The `ClusterQueries` of a single server that has only ordered databases."""
 
     timeout_s: Final = 1.0
-    local: Final = SimpleNamespace(own=SimpleNamespace(expect=lambda: None))
+    write_level: Final = Consistency.ONE
 
     def __init__(self, server: MemoryState) -> None:
         self._server: Final = server
 
     async def read(self, keys: Sequence[bytes]) -> list[None]:
         return [None] * len(keys)
-
-    def begin_write(self, values: Sequence[bytes], _ttl_ms: int) -> Sequence[bytes]:
-        return values
-
-    finish = read
-
-    async def flush_scripts(self) -> None:
-        """Do nothing: only the port's own cache has scripts."""
 
     async def ask(self, topic: str, *_: object, **__: object) -> dict[str, Any]:
         databases = self._server.databases

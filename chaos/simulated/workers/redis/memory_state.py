@@ -3,7 +3,7 @@
 from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import cached_property
-from typing import Any, Final
+from typing import Final
 
 from chaos.simulated.cluster import WALL_START_MS, SimulatedCluster
 from chaos.simulated.workers.redis.memory_databases import MemoryDatabase
@@ -51,7 +51,7 @@ class MemoryState:
         self.name: Final = name
         self.note_refusal: Final = note_refusal
         self.rng: Final = random_stream(cluster.seed, name)
-        self.environment: Final[Any] = SimulatedEnvironment(
+        self.environment: Final = SimulatedEnvironment(
             self.rng.getrandbits(64), cluster.network.transport(name), cluster.clock, WALL_START_MS
         )
         self.databases: Final = dict[int, MemoryDatabase]()

@@ -413,7 +413,7 @@ class RespConnection:
     def _new_batch(self, *, room: AnswerRoom | None = None) -> CommandBatch:
         services = self._services
         return CommandBatch(
-            services.store, services.value_max, services.wall_ms, self.reader, room=room
+            services.records, services.value_max, services.wall_ms, self.reader, room=room
         )
 
     async def _add_to_batch(self, command: RedisCommand, words: Sequence[bytes]) -> None:
