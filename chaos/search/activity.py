@@ -36,7 +36,7 @@ class Fact(enum.Enum):
     FOUND = enum.auto()
     """A call has found something under its key."""
     FOUND_NOTHING = enum.auto()
-    """A call has found nothing, although the setup or a fixture has stored something."""
+    """A call has found nothing, although the setup or a fixture has left something."""
     RAN_APPLICATION = enum.auto()
     """A line of the application has made a call, unlike in `run_worker(store.set, ...)`."""
     RAN_OUTSIDE = enum.auto()
@@ -45,6 +45,7 @@ class Fact(enum.Enum):
     """A worker was alive together with another one, or its threads or tasks took turns."""
     OVERLAPPED_LATER = enum.auto()
     """Workers were alive together after the random faults."""
+    OVERLAPPED_EARLIER = enum.auto()
     TOOK_TURNS = enum.auto()
     """Two workers have run the code under test, but one had ended before the other started."""
     USED_SETUP = enum.auto()
@@ -77,6 +78,8 @@ def facts_of(
         yield from islice(_turns(inside), 1)
     if _rivals(after, apart):
         yield Fact.OVERLAPPED_LATER, ""
+    if _rivals(points[: blocks[0].start], apart):
+        yield Fact.OVERLAPPED_EARLIER, ""
     tested = [visit for visit in inside if visit[0] in rivals or not rivals]
     calls = [point for _, point in tested if point.result]
     if not calls:
@@ -85,12 +88,13 @@ def facts_of(
     prepared = [key for point in setup if has_written(point) for key in point.subjects]
     answered = [each for each in calls if each.subjects and not is_failure(each.result)]
     misses = [each for each in answered if is_empty(each.result)]
+    has_data = (prepared or has_fixture_data) and not any(_ends(e, calls[0].at_s) for e in setup)
     outside = (each for _, each in (*points[: blocks[0].start], *after) if each.result)
     examples = {
         Fact.CALLED: calls,
         Fact.WROTE: filter(has_written, calls),
         Fact.FOUND: (each for each in answered if not is_empty(each.result)),
-        Fact.FOUND_NOTHING: misses if prepared or has_fixture_data else (),
+        Fact.FOUND_NOTHING: misses if has_data else (),
         Fact.RAN_APPLICATION: (each for each in calls if each.place != NO_PLACE),
         Fact.RAN_OUTSIDE: (each for each in outside if each.place != NO_PLACE),
     }
@@ -100,6 +104,12 @@ def facts_of(
         yield Fact.USED_SETUP, ""
     elif prepared and (miss := next(filterfalse(is_write, misses), None)):
         yield Fact.MISSED_SETUP, f"it writes {prepared[0]}, but they get {_text(miss)}"
+
+
+def _ends(point: Point, by_s: float) -> bool:
+    """Whether a call has deleted a key, or given it a TTL that is over by a certain time."""
+    has_expired = bool(point.ttl_s and point.at_s + point.ttl_s <= by_s)
+    return has_expired or (point.request in ("del", "delete", "unlink") and has_written(point))
 
 
 def _rivals(visits: Sequence[Visit], apart: Collection[tuple[str, str]]) -> set[str]:

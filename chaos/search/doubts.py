@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from chaos.search.activity import Fact
-from chaos.search.tally import Tally
+from chaos.search.tally import PLACED, Tally
 from chaos.simulated.workers.escapes import NEVER_RETRIEVED
 
 RUNS_FOR_LEFTOVERS: Final = 10
@@ -93,7 +93,9 @@ def _why_no_faults(tally: Tally) -> str:
             "need several nodes, and only pause and crash affect a worker that makes no calls."
         )
     is_only_setup = Fact.RAN_OUTSIDE in facts and Fact.RAN_APPLICATION not in facts
-    if Fact.OVERLAPPED not in facts and (Fact.OVERLAPPED_LATER in facts or is_only_setup):
+    is_only_check = Fact.OVERLAPPED_EARLIER in facts and Fact.WROTE not in facts
+    is_misplaced = is_only_setup or is_only_check or Fact.OVERLAPPED_LATER in facts
+    if is_misplaced and Fact.OVERLAPPED not in facts:
         reached = facts.get(Fact.CALLED, "sleeps")
         return f"no fault reached the code under test, only {reached}. {advice}."
     return ""
@@ -105,7 +107,8 @@ def _why_no_writes(tally: Tally) -> str:
             "the tested workers sent no request and no query. Check that their client is not a "
             "mock or a fake, and that they do not return early."
         )
-    if tally.examples.keys() & {Fact.WROTE, Fact.FOUND, Fact.FOUND_NOTHING} == {Fact.FOUND_NOTHING}:
+    outcomes = tally.examples.keys() & {Fact.WROTE, Fact.FOUND, Fact.FOUND_NOTHING}
+    if outcomes == {Fact.FOUND_NOTHING} and not tally.faults[PLACED]:  # such as an eviction
         return (
             "the tested workers found nothing and wrote nothing in any run, as in "
             f"{tally.examples[Fact.FOUND_NOTHING]}. Check that they use the same keys and database "

@@ -25,6 +25,7 @@ from cluster.redis.core.commands.answers import OK, RESP3, Answer, encoded
 from cluster.redis.core.commands.calls import execute
 from cluster.redis.core.commands.cell import KeyCell
 from cluster.redis.core.commands.table import COMMANDS, Join
+from cluster.redis.port.reports.info import VERSION
 
 SHARED: Final = (
     "a fixture with a wider scope than the function cannot use Redis in a test with redis=True, "
@@ -124,7 +125,7 @@ class _Connection(RedisEndpoint):
             answer: Answer = OK
             if command.name == "hello":
                 self._protocol = RESP3
-                answer = {b"server": b"redis", b"version": b"7.2.0", b"proto": RESP3}
+                answer = {b"server": b"redis", b"version": VERSION, b"proto": RESP3}
             elif command.name == "select":
                 self._database = command.words[1]
             elif command.name == "multi":

@@ -10,6 +10,7 @@ import os
 import random
 import re
 import shlex
+import sys
 import unittest
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -29,7 +30,7 @@ from chaos.errors import ScenarioError
 from chaos.history.result import Verdict
 from chaos.runner.scenario import NeverAwaited, Scenario
 from chaos.search.doubts import checked_intended, doubts_of_search, objection
-from chaos.search.findings import LEFTOVER, SearchFinding, is_repeatable, shrink
+from chaos.search.findings import LEFTOVER, SearchFinding, first_notice, is_repeatable, shrink
 from chaos.search.fixture_cache import FixtureCache
 from chaos.search.fixture_guard import FixtureGuard
 from chaos.search.systematic import RUNS_PER_SEED
@@ -49,6 +50,7 @@ from chaos.simulated.workers.patches import Patches
 from chaos.simulated.workers.points import is_users
 from chaos.simulated.workers.redis.addresses import checked_redis, default_nodes
 from cluster.client._interruption import is_of_signal_handler
+from cluster.client.caching.keys.signatures import signature_of
 from cluster.errors import ClusterError
 
 NODES_DEFAULT: Final = 3
@@ -86,7 +88,8 @@ def test(
         function: the test, if the decorator is used without arguments.
         seeds: how many seeds to try, starting at 1.
         systematic_runs: the cap for the runs before the seeds, each of which tries one fault at one
-            fault point. The default is four per seed, and 0 skips them.
+            fault point. The default is four per seed, and merges equivalent points if runs
+            are long. With a number, nothing is merged, and 0 skips the runs.
         nodes: the size of the cluster. The default is 3, or none with `redis` and no `options`.
         options: node options by their TOML names.
         time_limit: virtual seconds after which a run fails.
@@ -99,7 +102,7 @@ def test(
             test, seeds=seeds, nodes=nodes, options=options, time_limit=time_limit, redis=redis,
             intended=intended, systematic_runs=systematic_runs,
         )  # fmt: skip
-    parameters = dict(inspect.signature(function).parameters)
+    parameters = dict(signature_of(function).parameters)
     if not inspect.iscoroutinefunction(function) or parameters.pop("world", None) is None:
         raise TypeError(f"chaos.test: write `async def {function.__name__}(world, ...)`")
     if type(seeds) is not int or seeds < 1:
@@ -216,8 +219,9 @@ class _Test:
             self._trial = SeedTrial(first, parse_faults(option.hypercache_faults), is_final=True)
             return
         runs_max = RUNS_PER_SEED * count if systematic_runs is None else systematic_runs
+        seeds, tries_all = range(first, first + count), systematic_runs is not None
         try:
-            self._try_seeds(range(first, first + count), 0 if self._is_replay else runs_max)
+            self._try_seeds(seeds, 0 if self._is_replay else runs_max, tries_all=tries_all)
         except _SearchOver as error:
             self._fixture_failure = str(error)
         except BaseException as error:
@@ -226,7 +230,7 @@ class _Test:
             self._interruption = error
         self._trial = attrs.evolve(self._trial, is_final=True)
 
-    def _try_seeds(self, seeds: range, runs_max: int) -> None:
+    def _try_seeds(self, seeds: range, runs_max: int, *, tries_all: bool) -> None:
         passed: list[SeedTrial] = []
 
         def play(trial: SeedTrial) -> TrialResult:
@@ -234,7 +238,7 @@ class _Test:
                 passed.append(trial)
             return result
 
-        result, self._tally = play_systematically(seeds[0], runs_max, play)
+        result, self._tally = play_systematically(seeds[0], runs_max, play, tries_all=tries_all)
         for seed in () if result else seeds[self._tally.seeds :]:
             if not (latest := play(SeedTrial(seed))).has_held:
                 result = latest
@@ -244,6 +248,9 @@ class _Test:
             return
         self._first_error = self._error
         self._finding = SearchFinding(result, len(result.faults))  # in case shrinking cannot finish
+        if (notice := first_notice(result)) and not self._item.get_closest_marker("xfail"):
+            # Capturing is suspended here, and xdist's workers share the terminal's stderr.
+            sys.stderr.write(f"\n{self._item.nodeid}: {notice}\n")
         finding = shrink(result, self._run_unreported)
         if passed and is_repeatable(result) and not self._run_unreported(passed[0]).has_held:
             warning = f"seed {seeds[0]} passed, but now fails. Likely cause: {LEFTOVER}"

@@ -21,6 +21,7 @@ from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
+from logging.handlers import QueueHandler
 from types import BuiltinFunctionType
 from typing import Any, Final
 
@@ -29,7 +30,7 @@ from chaos.simulated.workers.escapes import calling_modules
 from chaos.simulated.workers.in_place import replace_in_class
 from chaos.simulated.workers.patches import Patches, current_process, current_worker
 from chaos.simulated.workers.process import Process
-from chaos.simulated.workers.threads import WorkerThread, current_worker_thread
+from chaos.simulated.workers.threads import WorkerThread, current_worker_thread, unsimulated
 from chaos.simulated.workers.waits import REAL_WAIT_S, wait_until, wake
 
 REAL_HOLD_S: Final = 0.05
@@ -68,6 +69,7 @@ def simulate_locks(patches: Patches) -> None:
     patches.redirect(threading.Semaphore, "acquire", _acquire_semaphore)
     patches.redirect(queue.Queue, "put", _produce)
     patches.redirect(queue.Queue, "get", _consume)
+    patches.redirect(QueueHandler, "enqueue", _enqueue)
 
 
 def _seconds(blocking: bool, timeout: float) -> float:
@@ -239,12 +241,14 @@ class _StoredMethod:
 
 
 def _notify(process: Process, notify: Callable[..., None], condition: Any, n: int = 1) -> None:
+    if not process.is_alive:  # `_release` would ignore it, and a real waiter would never wake
+        return unsimulated(notify, condition, n)
     waiters = [*condition._waiters]  # noqa: SLF001 - no public way to tell
     if any(each not in _holders and each.locked() for each in waiters):
         record_real_thread(process)
     condition._waiters.clear()  # noqa: SLF001 - as above
     condition._waiters.extend(sorted(waiters, key=partial(_rank, process)))  # noqa: SLF001
-    notify(condition, n)
+    return notify(condition, n)
 
 
 def _rank(process: Process, waiter: Any) -> int:
@@ -302,6 +306,14 @@ def _produce(process: Process | None, put: Any, items: Any, *args: Any, **kwargs
     if process is not None and process.environment is not None:
         _producers.setdefault(items, set()).add(process)
     return put(items, *args, **kwargs)
+
+
+def _enqueue(_: Process, enqueue: Any, handler: QueueHandler, record: object) -> None:
+    """A queue of `multiprocessing` starts a thread, which must outlive the worker."""
+    if isinstance(handler.queue, queue.Queue | queue.SimpleQueue):
+        enqueue(handler, record)
+    else:
+        unsimulated(enqueue, handler, record)
 
 
 def _consume(process: Process, get: Any, items: Any, *args: Any, **kwargs: Any) -> Any:

@@ -6,6 +6,7 @@ A useless test's docstring is a part of the advice that it must fail with.
 import asyncio
 import json
 import logging
+import multiprocessing
 import queue
 import time
 import traceback
@@ -156,6 +157,14 @@ async def test_only_the_setup_is_in_the_faults(world):
     async with world.random_faults("pause"):
         await world.run_worker(store.set, "coupon:7", 1)
     await world.run_workers(redeem)
+
+
+@quick
+async def test_only_the_check_is_in_the_faults(world):
+    """no fault reached the code under test"""
+    await world.run_workers(count)
+    async with world.random_faults("pause"):
+        assert await world.run_worker(lambda: store.get("views")) == b"2"
 
 
 seen = set()
@@ -312,16 +321,21 @@ async def test_a_key_with_another_id_is_missed(world):
     await race(world, lambda: (count(), redeem("coupon:8")))
 
 
-@pytest.mark.parametrize("cached", [{}, {"price": 3}])
-@quick
-async def test_reads_fall_back_to_the_database(world, cached):
+@pytest.mark.parametrize("state", ["cold", "warm", "expired", "deleted", "evicted"])
+@chaos.test(**settings | {"systematic_runs": 6})  # the seeds rarely hit a read
+async def test_reads_fall_back_to_the_database(world, state):
     def price():
         with suppress(redis.RedisError):
             return int(store.get("price") or 3)
         return 3
 
-    for key, value in cached.items():
-        await world.run_worker(store.set, key, value)
+    if state != "cold":
+        await world.run_worker(store.set, "price", 3, 1 if state == "expired" else None)
+    if state == "deleted":
+        await world.run_worker(store.delete, "price")
+    if state == "evicted":
+        world.evict()
+    await world.sleep(2)
     async with world.random_faults():
         assert await world.run_workers(price) == [3, 3]
 
@@ -405,17 +419,32 @@ async def test_an_error_is_translated(world):
     await race(world, work)
 
 
-@pytest.fixture(scope="module")
-def queued_log():
-    log, records = logging.getLogger("shop"), queue.Queue()
+@pytest.fixture(scope="module", params=[queue.Queue, multiprocessing.Queue])
+def queued_log(request):
+    log, records = logging.Logger("shop"), request.param()  # noqa: LOG001 - it gets no other handler
     log.addHandler(QueueHandler(records))
-    with QueueListener(records, logging.NullHandler()):
-        yield log
+    listener = QueueListener(records, logging.NullHandler())
+    listener.start()
+    yield log
+    thread = listener._thread
+    listener.enqueue_sentinel()
+    thread.join(60)
+    assert not thread.is_alive()
 
 
 @quick
 async def test_logging_is_queued(world, queued_log):
-    await race(world, lambda: (queued_log.warning("a request"), count()))
+    def work():
+        try:
+            count()
+            time.sleep(1)
+        finally:  # in a killed worker, this runs after the test
+            queued_log.warning("a request")
+
+    await race(world, work)
+    worker = world.start_worker(work)
+    await world.sleep(0.5)
+    await world.crash(worker.name)
 
 
 @quick
