@@ -43,12 +43,12 @@ class DatabaseStore:
         self._scheduler: Final = scheduler
         self._host: Final = host
         self.database: Final = database
-        self._keys: Final = (register_key(database),)
+        self._key: Final = register_key(database)
 
     def read(self) -> Flow[tuple[Stamp, Registration]]:
         """Read the register and its stamp, which is empty if it does not exist."""
         request_id, deadline = self._scheduler.new_request()
-        reply = checked((yield Read(request_id, Level.LINEARIZABLE, deadline, self._keys)))
+        reply = checked((yield Read(request_id, Level.LINEARIZABLE, deadline, [self._key])))
         (record,) = reply.records
         if record is None or not rec.is_visible(record, self._scheduler.wall_ms):
             return b"", Registration()
@@ -81,7 +81,7 @@ class DatabaseStore:
     def _change(self, kind: AtomicKind, body: bytes, condition: bytes) -> Flow[Any]:
         request_id, deadline = self._scheduler.new_request()
         request = Atomic(
-            request_id, Level.LINEARIZABLE, deadline, self._keys, kind, [body], [condition]
+            request_id, Level.LINEARIZABLE, deadline, [self._key], kind, [body], [condition]
         )
         return checked((yield request))
 
