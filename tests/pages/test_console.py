@@ -13,7 +13,7 @@ def visit_each_page(browser):
     page = browser.page()
     page.locator("#summary").get_by_text("2 keys").wait_for()
     page.get_by_role("group", name="Hint queue").get_by_text("0 hints").wait_for()
-    page.get_by_role("table", name="Members").get_by_role("link", name="n1").click()
+    page.get_by_role("table", name="Members").get_by_role("link", name="n1", exact=True).click()
     page.get_by_text("All actors and their mailboxes").click()
     page.get_by_role("table", name="Actors").get_by_text("replicator").wait_for()
 
@@ -27,7 +27,7 @@ def visit_each_page(browser):
     page.get_by_text("The trace of this request is no longer in memory.").wait_for()
     assert page.locator(".sequence svg").count() == 0, "no other call stands in for it"
 
-    page.get_by_role("link", name="Ring").click()
+    page.get_by_role("link", name="Ring", exact=True).click()
     assert page.locator("path[data-node=n1]").first.bounding_box()["width"] > 100
 
     page.get_by_role("link", name="Overview", exact=True).click()

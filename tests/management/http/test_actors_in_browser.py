@@ -118,7 +118,7 @@ def see_unhealthy_actors(browser, folder):
         page.screenshot(path=folder / f"{actor}.png")
         if actor != "replicator":
             inject("thaw", actor)
-    page.get_by_role("table", name="Members").get_by_role("link", name="n1").click()
+    page.get_by_role("table", name="Members").get_by_role("link", name="n1", exact=True).click()
     page.get_by_role("heading", name="n1", exact=True).wait_for()
     page.get_by_role("heading", name="Replicator (stuck)").wait_for()
     page.screenshot(path=folder / "node.png")

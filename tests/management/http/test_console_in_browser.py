@@ -63,7 +63,7 @@ def look_around(browser, data, cache):
     page.get_by_text(why).wait_for()
     page.locator(".sequence svg").get_by_text(re.compile(r"^\w+: ok after")).first.wait_for()
 
-    page.get_by_role("link", name="Ring").click()
+    page.get_by_role("link", name="Ring", exact=True).click()
     page.get_by_label("Change", exact=True).select_option("leave")
     page.get_by_label("n2", exact=True).check()
     page.get_by_role("button", name="Show the plan").click()
@@ -73,7 +73,7 @@ def look_around(browser, data, cache):
     page.get_by_text("Nothing has changed yet").wait_for()
 
     page.get_by_role("link", name="Overview", exact=True).click()
-    page.get_by_role("link", name="n2").click()
+    page.get_by_role("link", name="n2", exact=True).click()
     page.get_by_role("row", name="--memory-max 256 MiB").wait_for()
     page.get_by_role("row", name=f"--data-dir {data}/n2").wait_for()
     page.locator("dt:text-is('Journal') + dd").get_by_text("MiB").wait_for()
@@ -104,7 +104,7 @@ def look_at_the_load(browser):
     legend.get_by_text("the memory limit").wait_for()
     events = page.get_by_role("table", name="Events")
     assert events.bounding_box()["y"] < legend.bounding_box()["y"]
-    members.get_by_role("link", name="n2").click()
+    members.get_by_role("link", name="n2", exact=True).click()
     page.locator("dt:text-is('Resident memory') + dd").get_by_text("MiB of").wait_for()
     clients = {"node": "n1", "clients": [{"client": EVIL, "requests_per_s": 7}]}
     page.route("**/dist/busiest_clients*", lambda route: route.fulfill(json=clients))
@@ -137,7 +137,7 @@ def focused(page):
 
 def use_the_keyboard(browser):
     page = browser.page()
-    page.get_by_role("link", name="n2").press("Enter")
+    page.get_by_role("link", name="n2", exact=True).press("Enter")
     page.get_by_role("heading", name="n2").wait_for()
     assert page.evaluate("document.activeElement.id") == "main", "the link that led here is gone"
 
@@ -161,7 +161,7 @@ def use_the_keyboard(browser):
 
 def stop_a_node(browser):
     page = browser.page()
-    page.get_by_role("link", name="n3").click()
+    page.get_by_role("link", name="n3", exact=True).click()
     page.get_by_role("button", name="Stop n3").click()
     page.get_by_role("button", name="Stop it").click()
     page.get_by_text("n3 is stopping.").wait_for()
@@ -177,7 +177,7 @@ def stop_a_node(browser):
     page.mouse.move(mark["x"] + mark["width"] - 2, mark["y"] + 10)
     page.locator(".tip").get_by_text("n3 has left").wait_for()
 
-    page.get_by_role("link", name="n3").click()
+    page.get_by_role("link", name="n3", exact=True).click()
     page.get_by_text("unknown: the node does not answer").first.wait_for()
     assert not page.get_by_role("button", name="Stop n3").is_visible()
     page.get_by_role("link", name="Requests", exact=True).click()
@@ -218,7 +218,7 @@ async def test_a_cluster_at_work(tmp_path):
 
 def change_the_ring(browser):
     page = browser.page()
-    page.get_by_role("link", name="Ring").click()
+    page.get_by_role("link", name="Ring", exact=True).click()
     page.get_by_role("button", name="Show the plan").click()
     page.get_by_text("Choose the nodes first.").wait_for()
     page.get_by_label("n4", exact=True).check()
@@ -249,7 +249,7 @@ def change_the_ring(browser):
     question.get_by_role("button", name="Begin").click()
     page.get_by_text("The change has begun.").wait_for()
     page.get_by_role("link", name="Overview", exact=True).click()
-    page.get_by_role("link", name="n2").click()
+    page.get_by_role("link", name="n2", exact=True).click()
     page.locator("dt:text-is('Weight') + dd").get_by_text("0.5", exact=True).wait_for()
 
 

@@ -79,7 +79,8 @@ def browse(browser):
     assert page.get_by_role("searchbox").input_value() == "dj:1"
     page.get_by_role("link", name="Show its owners on the ring").click()
     page.get_by_text("Partition ").first.wait_for(state="attached")
-    assert page.get_by_label("Find the owners of a key").input_value() == "redis-db1:dj:1"
+    assert page.get_by_label("Find the owners of a key").input_value() == "dj:1"
+    assert page.get_by_label("Redis database").input_value() == "1"
 
     phone = keys_page(browser, viewport=PHONE, is_mobile=True)
     value_of(phone, "cart:1")
@@ -171,7 +172,7 @@ def look_at_ordered(browser):
     page = keys_page(browser)
     page.get_by_role("button", name="Database 16").wait_for()
     page.get_by_title("log").get_by_text("stream").wait_for()
-    assert value_of(page, "log").split("\n")[1:] == [f"1-1\tn {EVIL}"]
+    assert value_of(page, "log").split("\n")[1:] == ["1-1\t", "n", EVIL]
     page.get_by_text("Only Redis clients change the keys of an ordered database.").wait_for()
     assert page.get_by_role("button", name="Delete").count() == 0
     assert "Invalid Date" not in page.locator(".key-facts").inner_text()

@@ -92,7 +92,7 @@ def test_another_token_discards_the_options_of_another_node(page, provider, clus
     page.get_by_role("button", name="Sign out …").click()
     sign_in_as_guest(page, provider)
     assert_nothing_is_left(page)
-    page.get_by_role("link", name="n2").click()
+    page.get_by_role("link", name="n2", exact=True).click()
     page.get_by_text("Permission denied").first.wait_for()
     assert_nothing_is_left(page)
 
