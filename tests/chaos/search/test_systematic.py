@@ -324,5 +324,7 @@ def test_pytest_runs_the_phase_by_default_and_prints_a_replay(tmp_path):
     (tmp_path / "test_app.py").write_text(TESTS)
     out = run_pytest(tmp_path)
     assert "1 failed, 1 passed" in out, out
+    early = out.partition("test_default: seed 1 has failed, and is now replayed and shrunk")[2]
+    assert "AssertionError" in early, out
     arguments = shlex.split(re.search(r"replay: .*pytest (.*faults=hold:.*)", out)[1])
     assert "c1 was paused at test_app.py" in run_pytest(tmp_path, *arguments)
