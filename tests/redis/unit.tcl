@@ -37,7 +37,10 @@ lappend ::skiptests {/^Lazy Expire - (fields are lazy|HLEN does|verify various)}
     {/HSCAN with mostly expired} {/HRANDFIELD deletes all expired} {/with PERSIST'd field} \
     {/listpack converts to ht and active} {/^Statistics - .* expire increments}
 # These give fields 5 to 100 ms, and several commits must fit into that time.
-lappend ::skiptests {/RENAME hash with fields to be} {/listpack object encoding} {/Hashes with HFEs}
+lappend ::skiptests {/RENAME hash with fields to be} {/listpack object encoding} {/Hashes with HFEs} \
+    {/^HINCRBY(FLOAT)? - preserve expiration}
+# Nodes word this error as Redis 8 does, and the test of 7.4 expects other words.
+lappend ::skiptests {/^HPEXPIRE - wrong number of arguments}
 set ::test_server_fd none
 set ::missing {[Uu]nknown (Redis )?command|unknown subcommand|needs an ordered database|node options are set|nodes do not track}
 

@@ -100,7 +100,8 @@ class KeyRows:
                 yield self.cell(key) if key in self.changed else self._looked_up(key, digest, row)
 
     def _looked_up(self, key: bytes, digest: bytes, row: bytes | None) -> "RowCell":
-        return self._unless_expired(RowCell(self, key, digest, row))
+        cell = RowCell(self, key, digest, row)
+        return self._unless_expired(cell) if cell.expiry_ms or cell.field_expiry_ms else cell
 
     def cell_in(self, row: bytes) -> "RowCell":
         """The key that has this row. This may write, so a scan has to end first."""

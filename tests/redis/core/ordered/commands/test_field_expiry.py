@@ -133,6 +133,14 @@ def test_removing_most_of_a_large_hash_keeps_the_other_expiries():
     assert store("HTTL h FIELDS 1 0") == [5]
 
 
+def test_increments_and_keepttl_keep_an_expiry():
+    store = Store()
+    store("HSETEX h EX 5 FIELDS 1 a 1")
+    for line in ("HINCRBY h a 1", "HINCRBYFLOAT h a 0.5", "HSETEX h KEEPTTL FIELDS 1 a x"):
+        store(line)
+        assert store("HPTTL h FIELDS 1 a") == [5000]
+
+
 def test_a_failed_command_does_not_revive_the_fields_that_it_found_expired():
     store = Store()
     store("HSET h text x")
