@@ -259,6 +259,8 @@ class Dice(random.Random):
             return self.choice(self.choice((INTEGERS, INTEGERS, SCORE_BOUNDS, self._names)))
         if COMMANDS[name].group == "bitmap" and kind == "offset":
             return self.choice(OFFSETS)
+        if name == "xgroup" and kind == "count":  # unlike 7.4, Redis 8 caps it at `entries-added`
+            return self.choice(("0", "0", "-1", "-2", "x"))
         if name in SCANS and kind == "count":
             return "1000"
         return self.choice(choices.get(kind, INTEGERS))
