@@ -3,13 +3,12 @@
 import re
 import socket
 
-import attrs
 import pytest
 import trio
 
 from cluster.client import connect
 from cluster.launch import launch_cluster
-from cluster.management.diagnosis.checks import diagnose
+from cluster.management.control.overview import findings_of
 from cluster.net.addresses import parse_address
 from tests.kit.browser import in_browser
 from tests.management.diagnosis.test_causes import CPU, busy_machine
@@ -48,7 +47,7 @@ def watch_hints(browser, peer, cache):
 
 def see_one_cause(browser):
     asked = busy_machine(ordered_unprotected_pops_total=1, repair_gap_seconds=9999)
-    findings = [attrs.asdict(each) | {"word": each.word} for each in diagnose(asked)]
+    findings = findings_of(asked)
     [cause] = [each for each in findings if each["check"] == CPU]
     page = browser.page(viewport=LAPTOP)
     body = page.request.get(f"{browser.url}cluster/overview").json()
@@ -65,7 +64,7 @@ def see_one_cause(browser):
     cause["seen"] = "new evidence"
     first.get_by_text("new evidence").wait_for()
     assert first.locator("h3:visible").count() == 6, "an update leaves the card open"
-    first.get_by_role("link").first.click()
+    first.get_by_role("link", name="View client activity").first.click()
     page.get_by_role("table", name="Slow requests").wait_for()
 
 
