@@ -7,14 +7,9 @@ explained in its own module under `measurements`:
 |---|---|---|
 | `contest`, `memory` | default, `--memory` | the product, compared with the bare stack |
 | `kpi`, `kpi_latency` | `kpi` | the project's KPIs |
-| `atomic`, `throughput` | `--atomic` | LINEARIZABLE compared with QUORUM |
-| `disk` | `--disk` | the cost of `--data-dir` |
-| `elastic` | `--elastic` | the effect of ring changes |
-| `resilience` | `--resilience` | the effect of injected faults |
-| `option_costs` | `--tls`, `--compression` | the cost of that option |
 
-`growth` (`--growth`) measures the cost per key by cluster size. `overload` (`--overload`) measures
-a cluster beyond its capacity, and how clients that flood a node affect a quiet client.
+`overload` (`--overload`) measures a cluster beyond its capacity, and how clients that flood a node
+affect a quiet client.
 
 All measurements share the load generators (`load`), the nodes and their counters (`nodes`), the
 baseline (`bare`), and the results with their targets (`findings`, `results`, `report`).

@@ -4,22 +4,13 @@ A figure that could not be measured, since the nodes lack the feature or have it
 listed without a value; its note gives the reason.
 """
 
-from collections.abc import Callable, Mapping, Sequence, Sized
+from collections.abc import Callable, Sized
 from typing import Any, Final
 
 import attrs
 
-from cluster.bench.labels import label_of
-
-FAILURE_RATE_MAX: Final = 0.001
 DETECTION_S: Final = 1.5
 """Seconds from a fault until every request is routed around it."""
-DEAD_S_MAX: Final = 7.0
-CALM_FACTOR_MAX: Final = 2.0
-DRAIN_S_MAX: Final = 20.0
-IDLE_SHARE_MAX: Final = 0.01
-STEP_MS_MAX: Final = 5.0
-"""Most CPU time of one step of a node's event loop, during which nothing else runs."""
 MS_PER_S: Final = 1_000
 
 Begin = Callable[[str], None]
@@ -55,51 +46,6 @@ class Figure:
 
 
 @attrs.frozen
-class Curve:
-    """One figure by the number of nodes.
-
-    Attributes:
-        table: what it has in common with the other rows of its table, such as the unit.
-        name: the name of its row.
-        values: by number of nodes, in rising order.
-        is_relative: whether values are also shown relative to the first one.
-    """
-
-    table: str
-    name: str
-    values: Mapping[int, float]
-    is_relative: bool = False
-
-    @property
-    def ratios(self) -> dict[int, float]:
-        """The values relative to the first one."""
-        first = next(iter(self.values.values()))
-        return {nodes: value / first for nodes, value in self.values.items()}
-
-    @property
-    def cells(self) -> list[str]:
-        """The values for people, with two or three digits."""
-        first, *others = map(_rounded, self.values.values())
-        if self.is_relative:
-            ratios = [*self.ratios.values()][1:]
-            others = [f"{text} ({by:.1f}\u00d7)" for text, by in zip(others, ratios, strict=True)]
-        return [first, *others]
-
-
-def _rounded(value: float) -> str:
-    return f"{value:,.0f}" if value >= 10 else f"{value:.2g}"  # noqa: PLR2004 - two digits
-
-
-def tables_of(curves: Sequence[Curve]) -> list[list[list[str]]]:
-    """Return the rows of each table; the first one is its head."""
-    tables: dict[str, list[list[str]]] = {}
-    for curve in curves:
-        head = [label_of(curve.table), *(f"{nodes} nodes" for nodes in curve.values)]
-        tables.setdefault(curve.table, [head]).append([label_of(curve.name), *curve.cells])
-    return [*tables.values()]
-
-
-@attrs.frozen
 class Findings:
     """All figures of a run, in the order in which they were measured.
 
@@ -109,7 +55,6 @@ class Findings:
     title: str
     setup: dict[str, Any]
     figures: list[Figure]
-    curves: Sequence[Curve] = ()
     is_complete: bool = True
 
     @property
@@ -122,7 +67,7 @@ class Findings:
         return {
             "setup": self.setup,
             "figures": [attrs.asdict(each) | {"met": each.met} for each in self.figures],
-        } | ({"curves": [attrs.asdict(each) for each in self.curves]} if self.curves else {})
+        }
 
 
 def left_out(why: str, *names: str) -> list[Figure]:

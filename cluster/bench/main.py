@@ -1,9 +1,8 @@
 """The command line of the benchmark: turns options into a plan, shows progress, prints the results.
 
-Exit codes: 0 measured; 1 a bound of `kpi`, `--resilience`, `--elastic`, `--overload`, `--atomic`
-or `--growth` was missed; 2 a bad option; 3 a cluster did not start or answer, or an operation
-failed; 4 the load of `--overload` fell behind, and the other figures are within their bounds; 130
-ended with Ctrl-C. Also `hypercache bench`.
+Exit codes: 0 measured; 1 a bound of `kpi` or `--overload` was missed; 2 a bad option; 3 a cluster
+did not start or answer, or an operation failed; 4 the load of `--overload` fell behind, and the
+other figures are within their bounds; 130 ended with Ctrl-C. Also `hypercache bench`.
 """
 
 import argparse
@@ -19,20 +18,9 @@ from rich.console import Console
 from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
 
 from cluster.bench.findings import Findings
-from cluster.bench.growth.command import add_growth, check_growth, growth_job_of, write_growth
 from cluster.bench.load.workload import Access, Measurement
-from cluster.bench.measurements.atomic import AtomicPlan, run_atomic
 from cluster.bench.measurements.contest import ContestPlan, run
-from cluster.bench.measurements.disk import DiskPlan, run_disk
-from cluster.bench.measurements.elastic import ElasticPlan, run_elastic
 from cluster.bench.measurements.kpi import OUTAGE_S, KpiPlan, run_kpi
-from cluster.bench.measurements.option_costs import (
-    CompressionPlan,
-    TlsPlan,
-    run_compression,
-    run_tls,
-)
-from cluster.bench.measurements.resilience import PARTS, ResiliencePlan, run_resilience
 from cluster.bench.overload.command import add_overload, overload_plan_of, run_overload
 from cluster.bench.parsing import Parser, address, directory, seconds, whole
 from cluster.bench.report import print_findings, print_report
@@ -45,7 +33,6 @@ EXIT_INCOMPLETE: Final = 4
 EXIT_STOPPED: Final = 130
 IN_FLIGHT: Final = (1, 32, 128)
 BATCHES: Final = (100, 1_000)
-EVERYTHING: Final = "all"
 MEMORY_RECORDS: Final = 1_000_000
 REFRESH_HZ: Final = 2
 """Low, because the progress bar uses the same processors as the measurement."""
@@ -58,10 +45,8 @@ KPI: Final = "kpi"
 """The word that selects the key figures, which have options of their own."""
 _CONTEST: Final = ("target", "workload", "in_flight", "batch", "memory", "no_bare", "only_bare")
 """Options of the contest with the bare stack."""
-_ALONE: Final = ("resilience", "atomic", "elastic", "tls", "compression", "disk", "growth")
-"""Options that measure one thing and nothing else."""
-_WITH_OVERLOAD: Final = ("tls", "compression")
-"""Those of them that are settings of `--overload` if that is given."""
+_OVERLOAD: Final = ("slowdown", "tls", "compression")
+"""Options that only `--overload` uses."""
 BATCH_MAX: Final = 10_000
 VALUE_BYTES_MAX: Final = 1024 * 1024
 BENCH_KEYS_MAX: Final = 10_000_000
@@ -80,7 +65,6 @@ def make_parser() -> argparse.ArgumentParser:
     _add_load(parser.add_argument)
     _add_stages(parser.add_argument)
     add_overload(parser.add_argument)
-    add_growth(parser.add_argument)
     return parser
 
 
@@ -139,45 +123,6 @@ def _add_stages(add: Callable[..., object]) -> None:
         help=f"measure memory per record, with {MEMORY_RECORDS:,} records by default",
     )
     add(
-        "--resilience",
-        action="append",
-        nargs="?",
-        choices=[EVERYTHING, *PARTS],
-        const=EVERYTHING,
-        help="only measure how faults in private clusters affect clients (repeatable); about 6 "
-        "minutes in total",
-    )
-    add(
-        "--atomic",
-        action="store_true",
-        help="only compare LINEARIZABLE with QUORUM, and measure a counter shared by 64 clients",
-    )
-    add(
-        "--elastic",
-        action="store_true",
-        help="only measure a private cluster growing and shrinking under load; about 2 minutes",
-    )
-    add(
-        "--tls",
-        action="store_true",
-        help="only measure the overhead of TLS",
-    )
-    add(
-        "--compression",
-        action="store_true",
-        help="only measure compression, using 10 kB text and random values",
-    )
-    add(
-        "--disk",
-        nargs="?",
-        type=partial(whole, 1, BENCH_KEYS_MAX),
-        const=MEMORY_RECORDS,
-        default=0,
-        metavar="RECORDS",
-        help="only measure the overhead of --data-dir, and a restart with "
-        f"{MEMORY_RECORDS:,} records by default",
-    )
-    add(
         "--log-dir",
         type=directory,
         metavar="DIR",
@@ -225,48 +170,15 @@ def job_of(options: argparse.Namespace) -> Job:
     Raises:
         ValueError: options contradict each other; the message names them.
     """
-    check_growth(options)
-    modes = [name for name in _ALONE if getattr(options, name)]
-    if options.overload is not None:
-        modes = ["overload", *(name for name in modes if name not in _WITH_OVERLOAD)]
-    elif options.slowdown:
-        raise ValueError("--slowdown needs --overload")
-    if not modes:
+    if options.overload is None:
+        for name in _OVERLOAD:
+            if getattr(options, name):
+                raise ValueError(f"--{name} needs --overload")
         return run, make_plan(options)
-    mode, *other_modes = modes
-    for name in (*other_modes, *_CONTEST):
+    for name in _CONTEST:
         if getattr(options, name):
-            raise ValueError(f"--{mode} cannot be combined with --{name.replace('_', '-')}")
-    if mode == "overload":
-        return run_overload, overload_plan_of(options)
-    if options.growth:
-        return growth_job_of(options)
-    return _job_alone(mode, options)
-
-
-def _job_alone(name: str, options: argparse.Namespace) -> Job:
-    both_s = 2 * options.seconds  # for the two sides of a comparison
-    log_dir = options.log_dir
-    match name:
-        case "resilience":
-            parts = [part for part in PARTS if {part, EVERYTHING} & {*options.resilience}]
-            return run_resilience, ResiliencePlan(parts=parts, log_dir=log_dir)
-        case "atomic":
-            return run_atomic, AtomicPlan(seconds=both_s, log_dir=log_dir)
-        case "elastic":
-            return run_elastic, ElasticPlan(log_dir=log_dir)
-        case "tls":
-            plan = TlsPlan(seconds=both_s, value_bytes=options.value_size, log_dir=log_dir)
-            return run_tls, plan
-        case "disk":
-            return run_disk, DiskPlan(
-                seconds=both_s,
-                value_bytes=options.value_size,
-                records=options.disk,
-                log_dir=log_dir,
-            )
-        case _:
-            return run_compression, CompressionPlan(seconds=both_s, log_dir=log_dir)
+            raise ValueError(f"--overload cannot be combined with --{name.replace('_', '-')}")
+    return run_overload, overload_plan_of(options)
 
 
 def make_kpi_parser() -> argparse.ArgumentParser:
@@ -331,11 +243,6 @@ def main(arguments: Sequence[str] | None = None) -> int:
             print_findings(results, console)
         else:
             print_report(results, console)
-    if isinstance(results, Findings) and results.curves:
-        try:
-            write_growth(options, results)
-        except OSError as error:
-            return _fail(error)
     return _exit_code(results) if isinstance(results, Findings) else 0
 
 

@@ -2,15 +2,12 @@
 
 import argparse
 import math
-import shutil
 from pathlib import Path
 from typing import Final, NoReturn
 
-from cluster.core.ring.ring_spec import MEMBERS_MAX
 from cluster.parsing.values import with_home
 
 EXIT_USAGE: Final = 2
-NODES_MIN: Final = 3
 PORT_MAX: Final = 65_535
 SECONDS_MAX: Final = 3_600.0
 
@@ -31,19 +28,6 @@ def whole(minimum: int, maximum: int, text: str) -> int:
             f"{text!r} is not a whole number from {minimum} to {maximum:,}"
         )
     return int(text)
-
-
-def sizes(text: str) -> tuple[int, ...]:
-    """Parse numbers of nodes such as `3,12`; return them in rising order."""
-    return tuple(sorted({whole(NODES_MIN, MEMBERS_MAX, word) for word in text.split(",")}))
-
-
-def program(text: str) -> str:
-    """Parse the name or path of a program."""
-    found = shutil.which(with_home(text))
-    if found is None:
-        raise argparse.ArgumentTypeError(f"{text!r} is not a program")
-    return found
 
 
 def seconds(text: str) -> float:

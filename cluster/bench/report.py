@@ -6,7 +6,7 @@ from rich import box
 from rich.console import Console
 from rich.table import Table
 
-from cluster.bench.findings import Findings, tables_of
+from cluster.bench.findings import Findings
 from cluster.bench.labels import label_of
 from cluster.bench.load.counts import Figures
 from cluster.bench.nodes.statistics import Pauses
@@ -30,12 +30,7 @@ def print_report(results: Results, console: Console) -> None:
 
 
 def print_findings(results: Findings, console: Console) -> None:
-    """Print the curves, the table of the figures, and their notes."""
-    for (title, *sizes), *rows in tables_of(results.curves):
-        table = _table(title, "", sizes)
-        for row in rows:
-            table.add_row(*row)
-        console.print(table)
+    """Print the table of the figures, and their notes."""
     table = _table(results.title, "figure", ("measured", "at most", ""))
     table.columns[0].no_wrap = False  # a sentence each
     for each in results.figures:

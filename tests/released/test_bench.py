@@ -3,11 +3,10 @@
 import json
 import sys
 
-import attrs
 import pytest
 
 from cluster.bench import main as bench
-from cluster.bench.findings import Curve, Figure, Findings
+from cluster.bench.findings import Figure, Findings
 from cluster.bench.nodes.statistics import Pauses
 from cluster.bench.results import CellResult, Memory
 from tests.bench.test_results import PARALLEL, results, sample
@@ -19,7 +18,6 @@ FINDINGS = Findings(
     "figures",
     {"nodes": 3},
     [Figure(name="p95", value=1.0, unit="ms", bound=2.0), Figure(name="p99", value=None)],
-    [Curve("frames", "set", {3: 3.0})],
 )
 
 
@@ -27,8 +25,8 @@ FINDINGS = Findings(
     ("name", "flags", "measured"),
     [
         ("bench-contest", [], CONTEST),
-        ("bench-findings", ["--growth", "simulated"], FINDINGS),
-        ("bench-kpi", ["kpi"], attrs.evolve(FINDINGS, curves=())),
+        ("bench-findings", ["--overload"], FINDINGS),
+        ("bench-kpi", ["kpi"], FINDINGS),
     ],
 )
 def test_both_kinds_of_results(name, flags, measured, monkeypatch, capsys):

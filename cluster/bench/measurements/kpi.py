@@ -12,15 +12,13 @@ import trio
 
 from cluster.bench.accounting import machine
 from cluster.bench.findings import DETECTION_S, Begin, Figure, Findings, failed_writes, left_out
-from cluster.bench.measurements.elastic import begin_change, farthest_share, until_stable
 from cluster.bench.measurements.kpi_latency import measure_latencies, rounds_for
-from cluster.bench.measurements.resilience import DEAD, DETECTOR, NO_HINTS
 from cluster.bench.nodes.client_impact import check_calm, failure_rate
+from cluster.bench.nodes.ring_changes import begin_change, farthest_share, until_stable
 from cluster.bench.nodes.stage import BATCH_TIMEOUT_S, NODES, VALUE_BYTES, Stage, open_stage
 from cluster.client import connect
 
 DRAIN_S_MAX: Final = 120.0
-SHARE_OFF_MAX: Final = 10.0
 FAILED_MAX: Final = 2.0
 """Percent."""
 
@@ -41,6 +39,9 @@ DIVERGENT: Final = 1_000
 STATES_S: Final = 60.0
 AWAY: Final = ("suspect", "dead")
 """States of a member that gets no requests, so that its writes become hints."""
+DEAD: Final = ("dead",)
+DETECTOR: Final = "swim"
+NO_HINTS: Final = "no hints were stored; see --no-hints"
 JOINING: Final = "r4"
 DIVERGENCE_OPTIONS: Final = ("--no-hints", "--no-read-repair", "--chaos")
 """Node options that allow partitions, and leave anti-entropy as the only repair."""
@@ -145,7 +146,7 @@ async def measure_down(plan: KpiPlan, stage: Stage, begin: Begin) -> Figure:
         await trio.sleep_until(killed_s + plan.down_s)
         end_s = trio.current_time()
     name = f"QUORUM failures with 1 of {NODES} down"
-    return attrs.evolve(failure_rate(name, stage.load.between(killed_s, end_s)), bound=FAILED_MAX)
+    return failure_rate(name, stage.load.between(killed_s, end_s), FAILED_MAX)
 
 
 async def measure_divergence(stage: Stage, begin: Begin) -> Figure:
@@ -193,7 +194,7 @@ async def measure_join(stage: Stage, begin: Begin) -> Figure:
     members = await until_stable(stage, made["epoch"])
     share = await farthest_share(stage.cache, members)
     name = f"imbalance after a join: {share.name}"
-    return attrs.evolve(share, name=name, bound=SHARE_OFF_MAX, note=f"{len(members)} nodes")
+    return attrs.evolve(share, name=name, note=f"{len(members)} nodes")
 
 
 def _setup(plan: KpiPlan) -> dict[str, Any]:

@@ -1,42 +1,11 @@
-"""Controls what shares the processor of a node: busy neighbour processes, or none."""
+"""Keeps the processes that generate load off the processor of a node."""
 
 import os
-import subprocess
-import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
-NEIGHBOURS: Final = 3
-"""Number of busy processes; they leave a quarter of the processor to the node."""
-
 LOWEST: Final = 19
-
-BUSY: Final = (sys.executable, "-c", "while True: pass")
-
-
-@contextmanager
-def crowded(pid: int) -> Iterator[None]:
-    """Let a process share one processor with busy ones, until the block ends.
-
-    If processes cannot be pinned to a processor (on other systems than Linux), there are as many
-    busy ones for each processor.
-    """
-    can_pin = hasattr(os, "sched_setaffinity")
-    allowed = os.sched_getaffinity(pid) if can_pin else set(range(os.cpu_count() or 1))
-    count = NEIGHBOURS if can_pin else NEIGHBOURS * len(allowed)
-    busy = [subprocess.Popen(BUSY) for _ in range(count)]  # noqa: S603 - a constant
-    try:
-        if can_pin:
-            for each in (pid, *(process.pid for process in busy)):
-                os.sched_setaffinity(each, {min(allowed)})
-        yield
-    finally:
-        for process in busy:
-            process.kill()
-            process.wait()
-        if can_pin:
-            os.sched_setaffinity(pid, allowed)
 
 
 @contextmanager

@@ -10,15 +10,13 @@ import trio
 
 from cluster.bench.load.generator import DataShape, open_generator
 from cluster.bench.load.steady import SteadyLoad
-from cluster.bench.nodes.statistics import read_metrics
 from cluster.client import Cache, connect
-from cluster.errors import BatchError, ClusterError, InvalidValue
+from cluster.errors import BatchError, InvalidValue
 from cluster.launch import LocalCluster, NodeProcess, launch_cluster
 
 NODES: Final = 3
 CONNECT_TIMEOUT_S: Final = 10.0
 OPERATION_TIMEOUT_S: Final = 2.0
-ASK_TIMEOUT_S: Final = 2.0
 POLL_S: Final = 0.02
 VALUE_BYTES: Final = 100
 BATCH_TIMEOUT_S: Final = 30.0
@@ -62,22 +60,12 @@ class Stage:
         """Return the current value of a node option; None if the nodes do not have it."""
         return (await self.ask(self.others[0], "config")).get(name)
 
-    async def metrics(self, nodes: Iterable[NodeProcess]) -> dict[str, dict[str, Any]]:
-        """Return the metrics of these nodes, by node id."""
-        return {node.id: await read_metrics(self.cache, node.id) for node in nodes}
-
     async def fault(self, action: str, **arguments: str | float) -> None:
         """Begin or end a fault at every node."""
         for node in self.cluster.nodes:
             await self.cache.control(
                 "faults", node=node.id, timeout=COMMAND_TIMEOUT_S, action=action, **arguments
             )
-
-    async def lose(self, rate: float) -> None:
-        """Lose this share of all frames between nodes."""
-        everyone = ",".join(node.id for node in self.cluster.nodes)
-        link = {"sources": everyone, "targets": everyone}
-        await self.fault("add", id="loss", kind="drop", rate=rate, **link)
 
     async def state_of_victim(self) -> list[str]:
         """Return the victim's state as each other node sees it."""
@@ -165,18 +153,3 @@ async def open_stage(
         load = SteadyLoad(cache, rate=rate, timeout_s=OPERATION_TIMEOUT_S)
         await load.fill()
         yield Stage(cluster, cache, load)
-
-
-async def wait_ready(address: str, timeout_s: float) -> Any:
-    """Wait until a node is ready and return its status; None if it was not ready in time."""
-    deadline_s = trio.current_time() + timeout_s
-    while trio.current_time() < deadline_s:
-        try:
-            async with connect(address, timeout=ASK_TIMEOUT_S) as cache:
-                status = await cache.control("status", node=address)
-        except ClusterError:  # it has just started
-            status = {"ready": False}
-        if status["ready"]:
-            return status
-        await trio.sleep(POLL_S)
-    return None

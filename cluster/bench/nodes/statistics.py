@@ -20,31 +20,9 @@ GC_PAUSE_MAX: Final = "hypercache_dist_gc_pause_max_seconds"
 STEP_MAX: Final = "hypercache_dist_step_max_seconds"
 STEP_CPU: Final = "hypercache_dist_step_cpu_seconds"
 STEP_CPU_MAX: Final = "hypercache_dist_step_cpu_max_seconds"
-HEARTBEATS: Final = "hypercache_dist_heartbeat_frames_total"
-IN: Final = {"direction": "in"}
 OUT: Final = {"direction": "out"}
 TIMEOUT_S: Final = 10.0
-REPAIRS: Final = (
-    "rounds",
-    "resends",
-    "restamps",
-    "write_backs",
-    "read_repairs",
-    "replica_writes",
-    "replica_reads",
-)
-"""Counters of the replicator that do not change while there are no requests."""
-REPAIR_METRICS: Final = (
-    "hypercache_dist_hint",
-    "hypercache_dist_read_repairs",
-    "hypercache_dist_repair_",
-    "hypercache_dist_transfer_",
-)
-"""Beginnings of the names of metrics whose counters do not change then, either."""
 TRANSITIONS: Final = "hypercache_dist_member_transitions_total"
-CLEAN: Final = "hypercache_dist_repair_clean_total"
-"""Comparisons that found no difference: these continue for ever."""
-COUNTER_END: Final = "_total"
 
 
 @attrs.frozen
@@ -142,21 +120,6 @@ def pauses_of(before: Mapping[str, Any], after: Mapping[str, Any]) -> Pauses:
     )
 
 
-def repair_counters(stats: Mapping[str, Any]) -> dict[str, float]:
-    """Return the counters that do not change in a cluster without requests, by name.
-
-    Args:
-        stats: the body of the topic `stats`.
-    """
-    metrics = stats["metrics"]
-    found = {name: stats["replicator"][name] for name in REPAIRS if name in stats["replicator"]}
-    for name in metrics:
-        counts = name.startswith(REPAIR_METRICS) and name.endswith(COUNTER_END)
-        if counts and name != CLEAN:
-            found[name] = sum(_values(metrics, name, "value"))
-    return found
-
-
 def transitions(metrics: Mapping[str, Any], state: str) -> int:
     """Return how many changes of members to this state a node has seen."""
     return int(sum(_values(metrics, TRANSITIONS, "value", {"state": state})))
@@ -165,14 +128,6 @@ def transitions(metrics: Mapping[str, Any], state: str) -> int:
 def total_of(metrics: Mapping[str, Any], name: str) -> float:
     """The sum of a counter over its labels; 0 if the node does not have it."""
     return float(sum(_values(metrics, name, "value")))
-
-
-def received_but_heartbeats(metrics: Mapping[str, Any]) -> float:
-    """Frames that a node has received, less the heartbeats that it has sent.
-
-    Summed over all nodes, these are the frames that they have received except heartbeats.
-    """
-    return float(sum(_values(metrics, FRAMES, "value", IN))) - total_of(metrics, HEARTBEATS)
 
 
 async def read_metrics(cache: Cache, node: str) -> dict[str, Any]:

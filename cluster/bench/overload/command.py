@@ -31,8 +31,7 @@ def add_overload(add: Callable[..., object]) -> None:
         metavar="PART",
         help="only measure private clusters under overload and node failures; about 10 minutes. "
         f"Optionally select loads ({', '.join(loads)}) or events ({', '.join(usual)}). "
-        "The events stalled and idle test unresponsive and idle clients, and run only if named. "
-        "Can be combined with --tls and --compression",
+        "The events stalled and idle test unresponsive and idle clients, and run only if named",
     )
     add(
         "--slowdown",
@@ -41,6 +40,8 @@ def add_overload(add: Callable[..., object]) -> None:
         help="with --overload: limit each node to 1/N of a core, so that one process can "
         f"overload three nodes; {SLOWDOWN} if omitted",
     )
+    add("--tls", action="store_true", help="with --overload: use TLS")
+    add("--compression", action="store_true", help="with --overload: compress frames")
 
 
 def overload_plan_of(options: argparse.Namespace) -> OverloadPlan:

@@ -1,9 +1,9 @@
 """Draws latency by rate as SVG: one chart for each load, with the same logarithmic latencies."""
 
 import math
+from html import escape
 
-from cluster.bench.growth.picture import FAINT, GRID, TEXT, svg_line, svg_text
-
+TEXT, FAINT, GRID = "#1f2328", "#6e7781", "#e4e7eb"
 COLOURS = "#0b62c4", "#c2410c", "#1a7f37", "#8250df"
 CELL_WIDTH, CELL_HEIGHT = 230, 260
 LEFT, TOP, WIDTH, HEIGHT = 64, 40, 150, 150
@@ -12,6 +12,14 @@ LEGEND_ENTRY_WIDTH = 145
 SOLID = 'stroke-width="2"'
 DASHED = 'stroke-dasharray="4 3"'
 CENTRED = 'text-anchor="middle"'
+
+
+def svg_line(points, style):
+    return f'<polyline points="{" ".join(f"{x},{y}" for x, y in points)}" fill="none" {style}/>'
+
+
+def svg_text(x, y, text, colour, style=""):
+    return f'<text x="{x:g}" y="{y:g}" fill="{colour}" {style}>{escape(text)}</text>'
 
 
 def draw(charts):

@@ -22,7 +22,6 @@ import celery
 import trio
 
 from cluster.bench.accounting import cpu_seconds
-from cluster.bench.growth.redis_client import connect_redis
 from cluster.bench.nodes.statistics import read_metrics
 from cluster.client import connect
 from cluster.launch import launch_cluster
@@ -30,6 +29,7 @@ from cluster.redis.core.ordered.runtime.limits import OrderedLimits
 from tests.measure.markdown import print_head, print_row
 from tests.measure.ordered.comparing import Callers, add_slice_options, alternating, say
 from tests.measure.ordered.servers import TAKEOVERS
+from tests.measure.redis_client import connect_redis
 from tests.redis.differential import real_redis
 
 CONNECTIONS = 50

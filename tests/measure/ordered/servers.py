@@ -7,14 +7,15 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
 from cluster.bench.accounting import resident_bytes
-from cluster.bench.growth.redis_client import connect_redis
-from cluster.bench.nodes.statistics import FRAME_BYTES, FRAMES, HEARTBEATS, read_metrics, total_of
+from cluster.bench.nodes.statistics import FRAME_BYTES, FRAMES, read_metrics, total_of
 from cluster.client import connect
 from cluster.launch import launch_cluster
 from tests.kit.ports import free_port
+from tests.measure.redis_client import connect_redis
 from tests.process.cluster.test_rolling_upgrade import ROOT, python_with
 from tests.redis.differential import redis_process
 
+HEARTBEATS = "hypercache_dist_heartbeat_frames_total"
 OPTIONS = (
     *("--resp-ordered", "127.0.0.1:0", "--resp-redeliver", "all"),
     *("--value-max", "16MiB", "--memory-max", "2GiB"),

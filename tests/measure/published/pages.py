@@ -2,7 +2,6 @@
 
 import re
 
-from cluster.bench.growth.page import marks_of
 from tests.measure.markdown import number_in, table, tables_in
 from tests.measure.published.registry import BENCHMARKS, OCCASIONAL, RELEASE
 from tests.measure.published.running import ROOT, outputs, stored
@@ -37,7 +36,8 @@ def section(name, quoted=code_block):
 
 
 def with_section(page, name, text):
-    first, last = marks_of(name.replace("-", " ").capitalize())
+    title = name.replace("-", " ").capitalize()
+    first, last = f"<!-- {title}: written by the benchmark -->", f"<!-- {title}: end -->"
     assert first in page, f"the page lacks the line {first}"
     before, rest = page.split(first)
     _, after = rest.split(last)
@@ -68,7 +68,11 @@ def roadmap(page):
 
 
 def measurements(page):
-    return with_sections(page, OCCASIONAL)
+    # These results can be older than their scripts, so quote the commands that repeat them today.
+    for name, benchmark in OCCASIONAL.items():
+        text = section(name, lambda _, commands=benchmark.commands: code_block(commands))
+        page = with_section(page, name, text)
+    return page
 
 
 def roughly(number):

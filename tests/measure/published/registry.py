@@ -70,14 +70,7 @@ OCCASIONAL = {
         60, "python tests/redis/applications/run.py", render=tables.applications, programs=REDIS
     ),
     "eviction": Benchmark(2, f"{MEASURE}.eviction", render=tables.eviction),
-    "growth": Benchmark(
-        6,
-        f"{BENCH} --growth --seconds 3 --redis-server redis-server "
-        "--picture docs/images/growth.svg --json",
-        render=tables.growth,
-        programs=REDIS,
-        has_targets=True,
-    ),
+    "growth": Benchmark(4, f"{MEASURE}.growth", render=tables.growth),
 }
 """The tables of docs/internals/measurements.md."""
 

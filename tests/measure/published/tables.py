@@ -3,11 +3,10 @@
 from collections import defaultdict
 from statistics import median
 
-from cluster.bench.findings import Curve, Figure, tables_of
+from cluster.bench.findings import Figure
 from cluster.bench.labels import label_of
+from tests.measure.growth import SERVED
 from tests.measure.markdown import number_in, tables_in, text_of
-
-SIZING_TABLE = "Thousands of keys per second, at half a core per node"
 
 
 def grid(corner, cells):
@@ -66,9 +65,13 @@ def key_figures(*outputs, only_missed=False):
 
 
 def growth(output):
-    for head, *rows in tables_of([Curve(**each) for each in output["curves"]]):
-        if head[0] == SIZING_TABLE:
-            yield head, rows
+    cells = [
+        (curve["name"], f"{nodes} nodes", f"{rate:,.0f}" if rate >= 10 else f"{rate:.2g}")
+        for curve in output["curves"]
+        if curve["table"] == SERVED
+        for nodes, rate in curve["values"].items()
+    ]
+    return [grid("Thousands of keys per second, at half a core per node", cells)]
 
 
 def stores(output):

@@ -4,7 +4,7 @@ partitions.
 The load is steady and does not wait for answers, so a cluster that hangs cannot hide it; see
 `cluster.bench.load.steady`. A request that begins before a fault is noticed may fail; later ones
 must not. How soon a fault is noticed is tested in virtual time (`tests/cluster`) and measured by
-`cluster.bench.measurements.resilience`: here other processes may delay any node for any time.
+`tests.measure.killed_node`: here other processes may delay any node for any time.
 """
 
 import http.client

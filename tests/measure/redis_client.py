@@ -1,7 +1,5 @@
-"""Batches in the protocol of Redis, for one of our nodes or for all servers of a Redis Cluster."""
+"""A minimal client that sends pipelines to a Redis port or a Redis."""
 
-import binascii
-import math
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from typing import Any, Final, TypeAlias
@@ -11,20 +9,14 @@ import trio
 from cluster.bench.load.generator import LoadError
 from cluster.net.addresses import parse_address
 
-SLOTS: Final = 16_384
 TIMEOUT_S: Final = 30.0
 RECEIVE_BYTES: Final = 256 * 1024
 
 Command: TypeAlias = tuple[bytes | str | int, ...]
 
 
-def slots_of(server: int, servers: int) -> range:
-    """Return the slots of a server in a Redis Cluster of this size."""
-    return range(math.ceil(server * SLOTS / servers), math.ceil((server + 1) * SLOTS / servers))
-
-
 class RedisPipelines:
-    """One connection to each server. With several, keys go to the server of their slot."""
+    """One connection to each server."""
 
     def __init__(self, streams: Sequence[trio.SocketStream]) -> None:
         import hiredis  # noqa: PLC0415 - an extra
@@ -35,21 +27,16 @@ class RedisPipelines:
 
     async def set_many(self, items: Mapping[bytes, bytes], /) -> None:
         """Write keys in a pipeline of `SET`."""
-        await self._by_key([("SET", key, value) for key, value in items.items()], [*items])
+        await self.ask({0: [("SET", key, value) for key, value in items.items()]})
 
     async def get_many(self, keys: Sequence[bytes], /) -> None:
         """Read keys that exist.
 
-        Redis Cluster refuses an `MGET` of several slots, so it gets one for each key, in pipelines.
-
         Raises:
             LoadError: a key is missing.
         """
-        if len(self._streams) == 1:
-            answers = await self.ask({0: [("MGET", *keys)]})
-        else:
-            answers = await self._by_key([("MGET", key) for key in keys], keys)
-        if any(None in values for values in answers):
+        [values] = await self.ask({0: [("MGET", *keys)]})
+        if None in values:
             raise LoadError("MGET did not find a key that was written")
 
     async def set(self, key: bytes, value: bytes, /) -> None:
@@ -59,14 +46,6 @@ class RedisPipelines:
     async def get(self, key: bytes, /) -> None:
         """Read one key."""
         await self.get_many([key])
-
-    async def _by_key(self, commands: Sequence[Command], keys: Sequence[bytes]) -> list[Any]:
-        pipelines: dict[int, list[Command]] = {}
-        for command, key in zip(commands, keys, strict=True):
-            slot = binascii.crc_hqx(key, 0) % SLOTS
-            server = slot * len(self._streams) // SLOTS
-            pipelines.setdefault(server, []).append(command)
-        return await self.ask(pipelines)
 
     async def ask(self, pipelines: Mapping[int, Sequence[Command]]) -> list[Any]:
         """Send a pipeline to each of these servers, then return all answers.
