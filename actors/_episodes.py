@@ -176,18 +176,6 @@ def _old_fields(record: Record, since_s: float) -> dict[str, Any]:
     return fields | {"what": what, "peers": names.split(",") if names else []}
 
 
-def as_old_record(node: str, episode: Episode) -> Record:
-    """Return a record with a phrase, which `episode_of` and release 0.9.0 read as this episode."""
-    kind, name, outcome = "decision", episode.what, ",".join(episode.peers)
-    if episode.detail:
-        kind, name, outcome = "problem", episode.kind, f"{name}; {outcome}; {episode.detail}"
-    last_ms = round(((episode.last_since_s or episode.since_s) - episode.since_s) * 1000)
-    return (
-        0, episode.until_s, kind, f"/{node}/{episode.actor}".rstrip("/"), last_ms, 0, 0, 0,
-        name, episode.times - 1, 0.0, episode.until_s - episode.since_s, outcome, episode.amount,
-    )  # fmt: skip
-
-
 def _of_fault(record: Record) -> Episode:
     """Convert a fault to an episode of the affected node, or of the message's sender."""
     at_s = record[AT] - record[WAITED]

@@ -34,8 +34,6 @@ PROTOCOL_VERSION: Final = 1
 
 REQUEST_TAG_MAX: Final = 29
 """The highest client request tag that this release supports."""
-PEER_TAG_MAX: Final = 96
-"""The highest peer message tag that this release supports."""
 
 NONCE_BYTES: Final = 32
 
@@ -49,8 +47,7 @@ _CLONE_ADVICE: Final = "give the nodes of a clone only each other as --seed"
 class Hello:
     """Introduces the dialler.
 
-    Fields that are not listed are reserved. Nodes still fill them in, because release 0.9.0 turns
-    features off if a peer does not.
+    Fields that are not listed are reserved.
 
     Attributes:
         version_min: the dialler supports protocol versions from this to `version_max`.
@@ -65,7 +62,6 @@ class Hello:
             `formats.frame_compression`.
         journal_boots: the boots in which the node used its loaded journal, in ascending order;
             empty if it started without records. See `peer_journals`.
-        tag_max: the highest message tag that the node supports; 0 for a client.
         roots: the node's cluster ids, and the last known boot of the member being dialled.
         sought: that member's id; empty if no member is known at this address.
         is_to_seed: whether the node is dialling one of its seeds.
@@ -73,8 +69,7 @@ class Hello:
         journal_position: one tuple of the journal's boot, its flush number and whether the node
             considers it intact; empty without a journal.
         runs_detector: whether the node answers SWIM probes.
-        connected: the id and boot of the node's reachable peers, if it is dialling a seed; empty up
-            to release 0.9.0.
+        connected: the id and boot of the node's reachable peers, if it is dialling a seed.
         seeds: the addresses of its seeds, under the same conditions.
         release: the dialler's major, minor and patch number; empty up to release 0.9.0.
     """
@@ -278,14 +273,8 @@ class LocalNode:
             virtual_nodes=self.virtual_nodes,
             replication_factor=self.replication_factor,
             address=self.address,
-            changes_ring=True,
             compression=self.compression,
-            keeps_hints=True,
             journal_boots=list(self.journal_boots),
-            journal_end_ms=max(self.journal_ends_ms, default=0),
-            has_ordered=True,
-            tag_max=PEER_TAG_MAX,
-            knows_void=True,
             journal_ends_ms=list(self.journal_ends_ms),
             journal_position=list(self.journal_position),
             runs_detector=self.runs_detector,

@@ -41,7 +41,7 @@ class MembersUpdate:
 
     members: list[MemberEntry]
     uses_host_zones: bool = False
-    """Whether the sender bootstraps rings with host zones; false up to release 0.9.0."""
+    """Reserved. Nodes send True, or a node of release 0.10.0 bootstraps a different ring."""
 
 
 ToPeer: TypeAlias = (

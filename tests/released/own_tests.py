@@ -121,6 +121,15 @@ FAILING_IN_0_10 = {
         "redis/port/test_transactions.py::test_scripts_see_the_commands_before_them_and_run_again_after_a_change",
         "redis/port/test_transactions.py::test_watch_across_keys_is_refused_and_nothing_is_written",
     ),
+    "its fake nodes answer `story` as release 0.9.0 does": (
+        "cli/commands/test_story.py::test_a_node_that_started_after_the_period_began_is_named",
+        "cli/commands/test_story.py::test_a_period_chooses_the_lines_by_the_clock_of_the_cluster",
+        "cli/commands/test_story.py::test_an_uncorrected_clock_does_not_hide_the_lines_of_other_nodes",
+        "cli/commands/test_story.py::test_each_node_whose_decisions_are_missing_is_named",
+    ),
+    "it imports the private results of `bench --growth`": (
+        "released/test_bench.py::tests.released.test_bench",
+    ),
     "it expects a `SET NX` with a long TTL to be protected": (
         "released/test_samples.py::test_data_directories_open_whole",
     ),

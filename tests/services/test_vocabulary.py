@@ -7,9 +7,8 @@ import msgpack
 import pytest
 
 from actors.__main__ import main
-from actors._episodes import episode_of
 from actors._old_phrases import code_and_subject
-from actors.calls import as_old_record, gather
+from actors.calls import gather
 from actors.tracing import TraceLog, write_ring
 from cluster.core.evidence import Reason
 from cluster.management.control.story import story_body, story_episodes
@@ -92,26 +91,6 @@ def test_a_decision_ends_only_known_decisions():
 )
 def test_an_old_phrase_has_the_code_of_today(phrase, decision, subject):
     assert code_and_subject(phrase) == (decision.code, subject)
-
-
-def test_old_and_new_nodes_share_a_line():
-    old = TraceLog("n1", prefix=0, clock=lambda: 1.0)
-    old.add("decision", "/n1/peers", "cannot reach", outcome="n3")
-    old_body = story_body(old)
-    del old_body["episodes"]
-    new = TraceLog("n2", prefix=0, clock=lambda: 1.0, vocabulary=REWORDED)
-    record_decision(new, "/n2/peers", Decision.CANNOT_REACH, ["n3"])
-    episodes = story_episodes(old_body) + story_episodes(story_body(new))
-    (line,) = gather(episodes, VOCABULARY, 10).episodes
-    assert (line.kind, line.nodes, line.peers) == ("cannot_reach", ["n1", "n2"], ["n3"])
-
-
-def test_the_last_release_reads_the_same_lines_from_the_records():
-    for episode in gather(
-        story_episodes(story_body(eventful_trace(VOCABULARY))), VOCABULARY, 1000
-    ).episodes:
-        read = episode_of("n1", as_old_record("n1", episode), VOCABULARY)
-        assert read.as_row() == episode.as_row() | {"kind": read.kind}
 
 
 @pytest.mark.parametrize("text", [7, "[", "[]", '{"terms": {"a": {"phrase": 1}}}', '{"x": 1}'])

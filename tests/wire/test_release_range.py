@@ -7,15 +7,11 @@ import attrs
 import msgpack
 import pytest
 
-from cluster.core.replicator.replication.quorum import WriteRound
-from cluster.core.replicator.replication.verdict import WriteKind
 from cluster.errors import HandshakeRefused
 from cluster.net.dialler_handshake import DiallerHandshake
 from cluster.wire.codec import Codec
 from cluster.wire.handshake import (
-    PEER_TAG_MAX,
     RELEASE,
-    REQUEST_TAG_MAX,
     LocalNode,
     Reject,
     Welcome,
@@ -107,16 +103,6 @@ def test_a_dialler_refuses_a_node_before_0_10(release, hello, name):
 def test_a_dialler_accepts_a_node_of_0_10():
     welcome = dial(client_hello(5), [*OLD_NODES["0.9.0"], [0, 10, 0]])
     assert welcome.node_id == "n2"
-
-
-def test_a_node_still_sends_what_0_9_requires():
-    hello = MINE.hello()
-    assert (hello.changes_ring, hello.keeps_hints, hello.has_ordered, hello.knows_void) == (
-        True,
-    ) * 4
-    assert hello.tag_max == PEER_TAG_MAX >= 96
-    assert judge(client_hello(5), MINE).request_tag_max == REQUEST_TAG_MAX >= 29
-    assert WriteRound(1, ("n1",), 1, WriteKind.GUESS).message().is_strict
 
 
 def test_a_stated_release_is_compared_by_its_numbers():

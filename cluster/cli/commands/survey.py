@@ -226,7 +226,7 @@ def progress_of(change: Mapping[str, Any]) -> tuple[int, int]:
     """Return how many replicas a ring change moves, and how many of them are left."""
     if change.get("moves"):
         return change["moves"], change["moves_to_go"]
-    return change["partitions"], change["to_go"]  # it only compares, or the node runs 0.9.0
+    return change["partitions"], change["to_go"]  # it only compares
 
 
 def waiting_line(change: Mapping[str, Any]) -> str:
@@ -236,5 +236,5 @@ def waiting_line(change: Mapping[str, Any]) -> str:
         return f"{waiting_text(nodes, disks)}: {waiting_advice(nodes)}"
     if rows := change.get("waits_for_rows"):
         return f"{rows_text(rows)} (see hypercache status)"
-    stalled = stalled_text(change.get("stalled_s", 0))  # 0.9.0 does not report it
+    stalled = stalled_text(change.get("stalled_s", 0))
     return f"{stalled}: {STALLED_ADVICE}" if stalled else ""

@@ -11,7 +11,7 @@ The value holds a random acquisition id, the random id of the last extension, an
 caller's token. Any process that knows the token can release or extend the lock. Tokens may be
 reused: a delayed request cannot affect a later acquisition, because it is conditional on the stamp
 or the whole value. The extension id tells a caller whose request got no answer whether it took
-effect. Clients of release 0.9.0 omit that id, or leave it unchanged.
+effect.
 """
 
 import hashlib
@@ -255,7 +255,7 @@ class FixedLease(Lease):
     def _note_change(self, record: bytes) -> None:
         super()._note_change(record)
         body, self._expiry_ms = rec.body_of(record), rec.expiry_of(record)
-        # `touch`, and clients of release 0.9.0, change only the expiry.
+        # `touch` changes only the expiry.
         is_longer = (self._expiry_ms - wall_ms_of(record)) / MS_PER_S > self._ttl_s
         self._is_extended |= is_longer or body != self._body
         self._body = body

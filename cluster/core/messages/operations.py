@@ -607,7 +607,7 @@ class ReplicaWrite:
     may_reread: bool = False
     """Reserved."""
     is_strict: bool = False
-    """Reserved. Nodes send True, because False makes a node of release 0.9.0 delay reads."""
+    """Reserved."""
     is_recount: bool = False
     """Whether the records are guesses that a register has replaced. The receiver then answers as
     if that register were an ordinary record."""

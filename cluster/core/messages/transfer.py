@@ -30,7 +30,7 @@ class TransferRead:
         bytes_max: maximum size of the reply's keys and records. A single record may be larger.
         removals: the `removals` of the page that ended with `after`.
         sums: the requester's `sums_of` for the first few partitions; empty where unknown.
-        may_withhold: reserved. Nodes send True, which release 0.9.0 requires.
+        may_withhold: reserved.
     """
 
     request_id: int

@@ -404,7 +404,6 @@ class Pulls:
             bytes_max=bytes_max,
             removals=0 if cursor is None else cursor.removals,
             sums=sums,
-            may_withhold=True,
         )
         source.ask(request, now)
         return request

@@ -167,12 +167,9 @@ class RingMachine:
         digest: int,
         known_there: Iterable[NodeId],
         known_here: Iterable[NodeId],
-        uses_host_zones: bool = True,
     ) -> None:
         """Pass a node's introduction to `RingTracker.introduced`, which may bootstrap a ring."""
-        met = self.tracker.introduced(
-            member, epoch, digest, boot, known_there, known_here, uses_host_zones=uses_host_zones
-        )
+        met = self.tracker.introduced(member, epoch, digest, boot, known_there, known_here)
         self._apply(met, member.id)
 
     def on_frame(self, sender: NodeId, epoch: int, digest: int) -> None:

@@ -102,7 +102,6 @@ class RingTracker:
         self._bootstrap_expect = bootstrap_expect
         self._met: dict[NodeId, RingMember] = {own.id: own}
         self._has_ring: dict[NodeId, bool] = {own.id: False}
-        self._uses_host_zones: dict[NodeId, bool] = {}
         self._known_to: dict[NodeId, frozenset[NodeId]] = {}
         """The nodes that each node last reported knowing. This node has an entry too."""
         self.view: RingView | None = None
@@ -210,8 +209,6 @@ class RingTracker:
         boot: BootId = 0,
         known_there: Iterable[NodeId] = (),
         known_here: Iterable[NodeId] = (),
-        *,
-        uses_host_zones: bool = True,
     ) -> RingOutput:
         """Handle the introduction of another node.
 
@@ -222,7 +219,6 @@ class RingTracker:
             boot: Its boot id.
             known_there: All nodes that it knows, according to its introduction.
             known_here: All nodes that this node knows, including those that it has not met.
-            uses_host_zones: Whether its release bootstraps rings with host zones.
         """
         if self.view is not None and self.view.member(member.id) is None:
             # Do not record nodes outside the ring, because their number could grow without bound.
@@ -231,7 +227,6 @@ class RingTracker:
             return RingOutput(conflict=f"{member.id}: more than {MEMBERS_MAX} nodes met")
         self._met[member.id] = member
         self._boots[member.id] = boot
-        self._uses_host_zones[member.id] = uses_host_zones
         self._has_ring[member.id] = epoch != NO_EPOCH
         for node, known in ((member.id, known_there), (self._own.id, known_here)):
             if known:
@@ -393,8 +388,7 @@ class RingTracker:
         return self._begin(tuple(self._met.values()))
 
     def _begin(self, members: tuple[RingMember, ...]) -> RingView:
-        if all(self._uses_host_zones.values()):  # all founders must compute the same ring
-            members = with_host_zones(members, self._replication_factor)
+        members = with_host_zones(members, self._replication_factor)
         self.view = RingView(FIRST_EPOCH, members, self._virtual_nodes, self._replication_factor)
         self.founding = {member.id: self._boots[member.id] for member in members}
         return self.view

@@ -713,7 +713,7 @@ class PeerReader:
             elif isinstance(message, SwimMessage):
                 swim.append(message)
             elif isinstance(message, MembersUpdate):
-                members = MembersHeard(sender, header, message.members, message.uses_host_zones)
+                members = MembersHeard(sender, header, message.members)
                 refs.peers.tell(members)
             elif isinstance(message, OrderedPart):
                 self._trace_reading([message])

@@ -6,11 +6,8 @@ from typing import Any, Final
 
 import attrs
 
-from actors.calls import Episode, as_old_record, episodes_in
-from actors.tracing import TraceLog, TraceRecord
-from cluster.gateway.bodies import trace_row
-from cluster.management.control.sequence import record_of
-from cluster.services.vocabulary import VOCABULARY
+from actors.calls import Episode
+from actors.tracing import TraceLog
 
 _NO_EVIDENCE: Final = attrs.filters.exclude("evidence", "shares")
 
@@ -18,14 +15,13 @@ _NO_EVIDENCE: Final = attrs.filters.exclude("evidence", "shares")
 def story_body(trace: TraceLog) -> dict[str, Any]:
     """Return the answer to the topic `story`.
 
-    `anchor_s` added to the times of the records is the wall clock. `dropped_until_s` is the wall
-    clock up to which the node may have dropped records; None if it has all since its start.
-    `episodes` has the same events as `records`, with their codes. The `evidence` of each is in a
-    separate list, because commands of release 0.10.0 refuse an episode with unknown fields.
+    `anchor_s` added to the times of the episodes is the wall clock. `dropped_until_s` is the wall
+    clock up to which the node may have dropped episodes; None if it has all since its start.
+    The `evidence` of each episode is in a separate list, because commands of release 0.10.0 refuse
+    an episode with unknown fields.
     `now_s` is the current time, and `clock` the `ClockCheck` by which all these were corrected.
     """
     trace.kept.sift()
-    records = (TraceRecord(*as_old_record(trace.node, each)) for each in trace.kept.story)
     dropped_until = trace.kept.story.dropped_until
     return {
         "node": trace.node,
@@ -33,7 +29,6 @@ def story_body(trace: TraceLog) -> dict[str, Any]:
         "now_s": trace.anchor_s + trace.clock(),
         "clock": list(trace.clock_check),
         "dropped_until_s": None if dropped_until is None else trace.anchor_s + dropped_until,
-        "records": [*map(trace_row, records)],
         "episodes": [attrs.asdict(each, filter=_NO_EVIDENCE) for each in trace.kept.story],
         "evidence": [each.evidence for each in trace.kept.story],
     }
@@ -41,8 +36,5 @@ def story_body(trace: TraceLog) -> dict[str, Any]:
 
 def story_episodes(body: Mapping[str, Any]) -> list[Episode]:
     """Return the episodes of such an answer, on the wall clock."""
-    if "episodes" in body:
-        pairs = zip(body["episodes"], body.get("evidence", repeat(())), strict=False)
-        return [Episode(**x, evidence=[*why]).shifted(body["anchor_s"]) for x, why in pairs]
-    entries = [(body["anchor_s"] + x["at"], body["node"], record_of(x)) for x in body["records"]]
-    return list(episodes_in(entries, VOCABULARY))  # from a node of release 0.9.0
+    pairs = zip(body["episodes"], body.get("evidence", repeat(())), strict=False)
+    return [Episode(**x, evidence=[*why]).shifted(body["anchor_s"]) for x, why in pairs]

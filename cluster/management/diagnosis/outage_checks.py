@@ -242,7 +242,7 @@ def _change(situation: Situation) -> Finding:
     away = sorted({node for change in changes for node in change.get("waits_for", ())})
     disks = sorted({node for change in changes for node in change.get("waits_for_disks", ())})
     joining = {node for change in changes for node in change.get("join", ())}
-    # Nodes up to 0.9.0 do not report it. A node that has just started reports too little.
+    # A node that has just started reports too little.
     problem = stalled_text(max((change.get("stalled_s", 0) for change in changes), default=0))
     remedy = STALLED_ADVICE
     rows = sorted({node for change in changes for node in change.get("waits_for_rows", ())})

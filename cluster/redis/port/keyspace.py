@@ -300,20 +300,12 @@ class Keyspace(StoredKeys):
         """Delete keys; the next ones are looked up while the owners work on those before."""
         under_way = deque[LocalCall]()
         async for keys in _all_pages(partial(self._page, prefix, chosen, is_exact=False)):
-            for some in slices(await self._without_locks(keys)):
+            for some in slices(keys):
                 if len(under_way) == DELETES_MAX:
                     await self._deleted(under_way.popleft(), on_deleted)
                 under_way.append(self._store.begin_delete(some))
         while under_way:
             await self._deleted(under_way.popleft(), on_deleted)
-
-    async def _without_locks(self, keys: list[bytes]) -> list[bytes]:
-        """Leave out the Python client's locks, which only owners up to release 0.9.0 list."""
-        spared = {key for key in keys if key.endswith(rec.LOCK_SUFFIX)}
-        async for key, record in self._store.look_at(sorted(spared)):
-            if record is not None and rec.has_value(record) and not rec.is_lease(record):
-                spared.remove(key)
-        return [*filterfalse(spared.__contains__, keys)]
 
     async def _deleted(self, begun: LocalCall, on_deleted: OnDeleted) -> None:
         outcomes = await self._store.finish(begun)

@@ -67,7 +67,6 @@ class MembersHeard:
     sender: str
     header: FrameHeader
     members: list[MemberEntry]
-    uses_host_zones: bool = False
 
 
 @attrs.define

@@ -36,7 +36,6 @@ class MemberMet:
         digest: digest of its ring.
         known_there: ids of all nodes known to that member.
         known_here: ids of all nodes known to this node.
-        uses_host_zones: whether its release bootstraps rings with host zones.
     """
 
     entry: MemberEntry
@@ -44,7 +43,6 @@ class MemberMet:
     digest: int
     known_there: frozenset[str] = frozenset()
     known_here: frozenset[str] = frozenset()
-    uses_host_zones: bool = False
 
 
 @attrs.frozen

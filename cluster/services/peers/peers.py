@@ -353,7 +353,7 @@ class Peers(Behaviour[PeersMessage]):
                 there = frozenset(each.id for each in message.members)
                 here = there.union(each.id for each in members.entries())
                 epoch, digest = message.header.epoch, message.header.digest
-                met = MemberMet(entry, epoch, digest, there, here, message.uses_host_zones)
+                met = MemberMet(entry, epoch, digest, there, here)
                 self._node.refs.ring_keeper.tell(met)
 
     def _introduce_again(self, ctx: _Context) -> None:

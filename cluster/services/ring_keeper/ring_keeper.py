@@ -346,7 +346,6 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
             digest=message.digest,
             known_there=message.known_there,
             known_here=message.known_here,
-            uses_host_zones=message.uses_host_zones,
         )
 
     # ------------------------------------------------------------------ effects

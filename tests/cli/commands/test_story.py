@@ -3,14 +3,16 @@
 import json
 import re
 
+import attrs
 import pytest
 import trio
 
 from actors.__main__ import main
+from actors.calls import episodes_in
 from actors.testing import virtual
-from actors.tracing import TraceRecord, write_ring
+from actors.tracing import write_ring
 from cluster.errors import Forbidden, Unavailable
-from cluster.gateway.bodies import trace_row
+from cluster.services.vocabulary import VOCABULARY
 from tests.actors.views.test_story import MIDNIGHT_S, record
 from tests.cli.commands.test_survey import three_nodes
 from tests.cli.kit.simulated_shell import SimulatedShell
@@ -44,6 +46,12 @@ async def test_it_is_the_story_of_the_trace_files(tmp_path, capsys):
     assert (body["is_cut"], list(body["gaps"])) == (True, ["n3"])
 
 
+def episode(at_s, node, what):
+    """Return a decision as the topic `story` lists it."""
+    [found] = episodes_in([(at_s, node, record(at_s, node, what)[1])], VOCABULARY)
+    return attrs.asdict(found, filter=attrs.filters.exclude("evidence", "shares"))
+
+
 async def run(*answers, flags=""):
     world = three_nodes()
     world.environment = {"HYPERCACHE_TARGET": "n1:1"}
@@ -57,7 +65,7 @@ async def test_each_node_whose_decisions_are_missing_is_named():
         "node": "n1",
         "anchor_s": 0.0,
         "dropped_until_s": 1_700_000_000.0,
-        "records": [],
+        "episodes": [],
         "clock": ["agreed", 0],
     }
     forgetful["now_s"] = 1_700_000_001.0
@@ -118,16 +126,16 @@ async def test_a_clean_shutdown_is_not_a_network_failure():
     ],
 )
 async def test_a_period_chooses_the_lines_by_the_clock_of_the_cluster(flags, minutes):
-    records = [TraceRecord(*record(60 * at, "n1", "trusts")[1]) for at in (5, 30, 55)]
+    episodes = [episode(60 * at, "n1", "trusts") for at in (5, 30, 55)]
     body = {
         "node": "n1",
         "anchor_s": MIDNIGHT_S,
         "dropped_until_s": None,
-        "records": [],
+        "episodes": [],
         "clock": ["agreed", 0],
     }
     body["now_s"] = MIDNIGHT_S + 3600
-    ran = await run(body | {"records": [*map(trace_row, records)]}, body, body, flags=flags)
+    ran = await run(body | {"episodes": episodes}, body, body, flags=flags)
     if minutes is None:
         assert ran.code == 2
     else:
@@ -158,11 +166,11 @@ async def test_an_uncorrected_clock_does_not_hide_the_lines_of_other_nodes(error
         "node": "n1",
         "anchor_s": MIDNIGHT_S,
         "dropped_until_s": None,
-        "records": [],
+        "episodes": [],
         "clock": ["agreed", 0],
     }
     body["now_s"] = MIDNIGHT_S + 600
-    right = body | {"records": [trace_row(TraceRecord(*record(300, "n1", "trusts")[1]))]}
+    right = body | {"episodes": [episode(300, "n1", "trusts")]}
     wrong = body | {"now_s": MIDNIGHT_S + 600 + error_s}
     ran = await run(right, body, wrong, flags="--since 10m --until 1m")
     assert [x["what"] for x in json.loads(ran.out)["rows"]] == ["trusts"]
@@ -195,7 +203,7 @@ async def test_a_node_that_started_after_the_period_began_is_named(flags, named)
             "dropped_until_s": None,
             "clock": ["agreed", 0],
         }
-        | {"records": [trace_row(TraceRecord(*record(at_s, node, "starts")[1]))]}
+        | {"episodes": [episode(at_s, node, "starts")]}
         for node, at_s in {"n1": 0, "n2": 0, "n3": 600}.items()
     ]
     assert list(json.loads((await run(*bodies, flags=flags)).out)["gaps"]) == named

@@ -779,12 +779,9 @@ async def test_a_message_does_not_overtake_a_subscription_at_its_node(subscribe,
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("are_listed", [False, True], ids=["", "by release 0.9.0"])
 @pytest.mark.parametrize("lines", [["FLUSHDB"], ["FLUSHALL"], ["MULTI", "FLUSHALL", "EXEC"]])
 @virtual()
-async def test_a_flush_spares_native_locks(lines, are_listed, monkeypatch):
-    if are_listed:
-        monkeypatch.setattr("cluster.core.storage.scanning.is_client_lease", lambda *_: False)
+async def test_a_flush_spares_native_locks(lines):
     async with redis_cluster() as cluster, cluster.client_at("app") as cache:
         say = await talker(cluster)
         await say("MSET page 1 page:lock 1")

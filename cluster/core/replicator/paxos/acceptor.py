@@ -255,17 +255,13 @@ class Acceptor:
 
         Args:
             promised: (key, ballot) pairs.
-            floors: (partition, ballot) pairs. One is ignored if its ballot also appears in
-                `promised`, because release 0.9.0 repeats each partition's highest promise here.
+            floors: (partition, ballot) pairs.
         """
-        known = set[Stamp]()
         for key, ballot in promised:
-            known.add(ballot)
             if ballot > (self._table.get(key) or NOTHING):  # otherwise the record supersedes it
                 self._all.recover(key, ballot)
         for partition, ballot in floors:
-            if ballot not in known:
-                self._floors[partition] = max(self._floors.get(partition, NOTHING), ballot)
+            self._floors[partition] = max(self._floors.get(partition, NOTHING), ballot)
 
     def drop(self, partitions: Container[int]) -> None:
         """Forget the promises in partitions whose replicas were dropped."""

@@ -387,7 +387,7 @@ class WriteRound(RequestRound):
         chains = self.chains(None if self.shares is None else self.shares.positions[node])
         return ReplicaWrite(
             self.round_id, self.deadline, keys, records, chains, self.origin,
-            may_reread=True, is_strict=True, is_recount=self.kind is WriteKind.RECOUNT,
+            is_recount=self.kind is WriteKind.RECOUNT,
         )  # fmt: skip
 
 

@@ -170,7 +170,7 @@ def test_a_recovering_acceptor_takes_over_the_promises_of_others(acceptor):
     assert acceptor.promised_in({partition + 1}) == {}
     theirs = RecordTable(PARTITIONS)
     other = Acceptor(theirs, Promises(theirs))
-    other.recover([(KEY, ballot_at(5))], [(partition, ballot_at(5))])
+    other.recover([(KEY, ballot_at(5))], [])
     assert other.accept(KEY, record_at(4), NO_ANCESTRY) == ballot_at(5)
     assert other.promised_in({partition}) == {partition: [(KEY, ballot_at(5))]}, "and gives it on"
     assert other.accept(KEY, record_at(5), NO_ANCESTRY) == ACCEPTED
