@@ -19,8 +19,8 @@ extensions = ["myst_parser", "landing", "navigation"]
 
 root_doc = "docs/README"
 source_suffix = {".md": "markdown"}
-include_patterns = ["*.md", "docs/**.md"]
-exclude_patterns = [".*", "actors", "build", "chaos", "cluster", "dist", "tests"]  # not searched
+include_patterns = ["*.md", "docs/**.md", "tests/README.md"]
+exclude_patterns = [".*", "actors", "build", "chaos", "cluster", "dist"]  # not searched
 
 myst_heading_anchors = 4
 myst_enable_extensions = ["html_image"]

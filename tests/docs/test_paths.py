@@ -171,7 +171,7 @@ def test_all_that_is_named_exists(tree):
     assert len(pages) > 100
     missing = {
         (file, name)
-        for file in ("README.md", "CONTRIBUTING.md", *pages, *tree.sources)
+        for file in ("README.md", "CONTRIBUTING.md", "tests/README.md", *pages, *tree.sources)
         for name in missing_in(tree, file, text_of(file))
     }
     assert sorted(missing) == [], "mend these names, or add them to LOOKALIKES"

@@ -13,7 +13,7 @@ from cluster.cli.main import parse_line
 from cluster.config import load
 
 ROOT = Path(__file__).parents[2]
-PAGES = sorted([*ROOT.glob("[CR]*.md"), *(ROOT / "docs").rglob("*.md")])
+PAGES = sorted([*ROOT.glob("[CR]*.md"), ROOT / "tests/README.md", *(ROOT / "docs").rglob("*.md")])
 README = (ROOT / "README.md").read_text()
 FENCE = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 END_OF_COMMAND = re.compile(r" (?:2?>>?|\|\|?) ")

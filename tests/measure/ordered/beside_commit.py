@@ -5,7 +5,7 @@
 Each side has three nodes of its own, and fills them itself. CPU time and bytes are those of all
 nodes for one call, unless a row says otherwise. The row `script` installs BullMQ into `build/`. The
 rows `sidekiq` and `celery` need `haproxy`, and the first also `sidekiq`. These two compare files
-for HAProxy, so both sides run this checkout. CONTRIBUTING.md describes the method.
+for HAProxy, so both sides run this checkout. tests/README.md describes the method.
 """
 
 import argparse
