@@ -68,7 +68,7 @@ class WriterLimits:
     queued_bytes: int = 32 << 20
 
 
-SMALL_LIMITS: Final = WriterLimits(segment_bytes=1500, portion_bytes=200, queued_bytes=6000)
+SMALL_LIMITS: Final = WriterLimits(segment_bytes=1500, portion_bytes=200, queued_bytes=128 * 200)
 
 
 @attrs.define

@@ -373,6 +373,27 @@ def test_transactions_have_one_order_and_the_owners_converge():
     assert sum(world.log_events["COPYING"] for _, world in results) > 12
 
 
+@pytest.mark.slow
+def test_one_copy_suffices_although_much_is_written_meanwhile():
+    world = World(0)
+    world.is_hostile = False
+    world.submit("n1", *([b"set", b"k%d" % number, bytes(300)] for number in range(200)))
+    world.run_for(5)
+    (third,) = {*NODES} - {*world.nodes["n1"].replicas[16].members}
+    world.log_events.clear()
+    world.lose_disk(third)
+    while not world.log_events["COPYING"]:
+        world.run_for(0.005)
+    world.still_until[third] = world.now + 1
+    for number in range(40):
+        world.submit("n1", [b"set", b"k%d" % number, bytes(300)])
+        world.run_for(0.025)
+    world.run_for(5)
+    assert world.log_events["COPYING"] == 1
+    check_copies(world)
+    assert world.logs["n1"][16].entries_bytes <= LIMITS.entries_bytes
+
+
 def interrupt(crash, slices):
     """Compact the log of a leader after some slices of a transaction, and then crash it.
 

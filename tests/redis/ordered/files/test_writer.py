@@ -91,7 +91,8 @@ async def test_a_hung_disk_has_a_bounded_queue_and_then_saves_an_image():
 
 @virtual()
 async def test_a_large_copy_is_saved_although_commits_arrive_in_bursts():
-    async with owner_on(MemoryFiles(latency_s=0.001)) as owner:
+    limits = WriterLimits(portion_bytes=200, queued_bytes=6000)
+    async with owner_on(MemoryFiles(latency_s=0.001), limits) as owner:
         owner.copy(rows={b"%d" % number: bytes(1000) for number in range(120)})
         for _ in range(20):
             for _ in range(4):

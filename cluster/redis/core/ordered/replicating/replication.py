@@ -176,11 +176,16 @@ class Replication:
         self._trim()
 
     def _trim(self) -> None:
-        """Drop old entries. A large one stays while it travels, or that owner would need a copy."""
-        followers = self.followers.values()
-        travels = any(x.is_transferring and x.status and not x.copy for x in followers)
-        shared = self._shared if followers else self._log.committed
-        self._replica.trim(shared, self._large_bytes if travels else 0)
+        """Drop old entries, but keep more of them while an owner is catching up.
+
+        It would otherwise need copy after copy under heavy load. Only a backlog that exceeds the
+        rows is slower to send than a copy. It may take half of the free memory.
+        """
+        followers, more_bytes = self.followers.values(), 0
+        if any(x.status and (x.is_transferring or x.copy or x.is_imaging) for x in followers):
+            backlog_bytes = min(self._log.table.size_bytes, self._host.memory.room_bytes())
+            more_bytes = max(self._large_bytes, backlog_bytes)
+        self._replica.trim(self._shared if followers else self._log.committed, more_bytes)
 
     def confirm(self) -> Flow[None]:
         """Wait until it is certain that this node led at some time after the call."""
