@@ -567,7 +567,7 @@ def _cannot_encode(value: Any, error: Exception) -> str:
 def _advice(value: Any) -> str:
     """Return the remedy for a value of an unsupported type."""
     if type(value) is tuple:
-        return "convert it to a list"
+        return "convert it to a list, or to a str if it is a dict key or set member"
     if hasattr(type(value), "model_dump"):  # a pydantic model
         return "convert it with model_dump()"
     if hasattr(type(value), "__dataclass_fields__"):

@@ -126,7 +126,11 @@ def real_fault(port, error):
 
 @pytest.mark.parametrize("error", ["OOM", "READONLY", "LOADING"])
 def test_the_replies_match(port, error):
-    probes = [lambda port, each=each: replies(port, each) for each in SESSIONS]
+    sessions = SESSIONS
+    if error == "OOM" and b"redis_version:7" not in replies(port, "info server")[0]:
+        # The simulation follows Redis 7, which also refuses to queue reads when it is full.
+        sessions = [each for each in SESSIONS if "get a; exec" not in each]
+    probes = [lambda port, each=each: replies(port, each) for each in sessions]
     probes += [refusals, state_in_info]
     real, simulated = [], []
     for probe in probes:
@@ -141,7 +145,7 @@ def test_the_replies_match(port, error):
                 simulated.append(await world.run_worker(probe, 1))
 
     holds(scenario, redis=True, nodes=0)
-    names = [*SESSIONS, "refusals", "info"]
+    names = [*sessions, "refusals", "info"]
     assert simulated[-2] == real[-2]
     assert dict(zip(names, simulated, strict=True)) == dict(zip(names, real, strict=True))
     assert any(real[-2].values())
