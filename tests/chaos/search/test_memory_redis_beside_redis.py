@@ -128,8 +128,8 @@ def real_fault(port, error):
 def test_the_replies_match(port, error):
     sessions = SESSIONS
     if error == "OOM" and b"redis_version:7" not in replies(port, "info server")[0]:
-        # The simulation follows Redis 7, which also refuses to queue reads when it is full.
-        sessions = [each for each in SESSIONS if "get a; exec" not in each]
+        # The simulation follows Redis 7, which refuses to queue any command when it is full.
+        sessions = [each for each in SESSIONS if not each.startswith("multi")]
     probes = [lambda port, each=each: replies(port, each) for each in sessions]
     probes += [refusals, state_in_info]
     real, simulated = [], []
