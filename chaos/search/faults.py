@@ -203,7 +203,8 @@ class RandomFaults:
         if self._visits.total() == visits:
             raise ScenarioError(
                 "random_faults had nothing to hit: wait for workers or use a client in its block. "
-                "If they returned early because of a global from an earlier run, reset it"
+                "Check that their client is not a mock. If they returned early because of a global "
+                "from an earlier run, reset it"
             )
         await self._recover()
 

@@ -14,7 +14,7 @@ from chaos.search.activity import Fact, facts_of
 from chaos.search.faults import WORKER_KINDS, RandomFaults
 from chaos.search.swallowed import ErrorTracer
 from chaos.search.systematic import FIRST
-from chaos.search.tally import PLACED, Mistake, Tally
+from chaos.search.tally import PLACED, RESTARTED, Mistake, Tally
 from chaos.simulated.workers.escapes import REDIS_CLIENTS
 from chaos.simulated.workers.points import NO_PLACE, Point, is_users, point_here, point_in
 from chaos.simulated.workers.process import POINTS_KEPT, Process
@@ -122,7 +122,9 @@ class Observer:
         calls = sum(run.calls.values()) + self._unsent_calls
         injected = (each for each in self._faults.injected if each.kind != FIRST)
         struck = [each for each in injected if calls or each.kind in WORKER_KINDS]
-        faults = Counter(each.kind for each in struck) + Counter({PLACED: self._count_placed(run)})
+        restarts = {number for each in supervisor.workers.values() for number in each.restarts}
+        own = {PLACED: self._count_placed(run, restarts), RESTARTED: len(restarts)}
+        faults = Counter(each.kind for each in struck) + Counter(own)
         mistakes = {each: n for each, n in self._mistakes.items() if each.message not in str(error)}
         points = supervisor.simulation.points
         together = {pair for names in self._alive_together for pair in permutations(names, 2)}
@@ -150,16 +152,17 @@ class Observer:
             examples=examples,
         )
 
-    def _count_placed(self, run: Run) -> int:
+    def _count_placed(self, run: Run, restarts: set[int]) -> int:
         """Count the scenario's own faults that hit a worker, or the cluster before its last use."""
         ends_s = [each.complete_s for each in run.own_calls]
         is_unknown = run.outcomes or self._unsent_calls  # a failed `connect` leaves no call
         last_s = math.inf if is_unknown else max(ends_s, default=-math.inf)
         workers = self._world.supervisor.workers.keys()
+        others = self._faults.event_numbers | restarts
         return sum(
             each.at_s <= last_s or not workers.isdisjoint(each.subjects)
             for number, each in enumerate(run.events)
-            if _is_fault(each) and each.frames != 0 and number not in self._faults.event_numbers
+            if _is_fault(each) and each.frames != 0 and number not in others
         )
 
 

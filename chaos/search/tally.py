@@ -13,6 +13,7 @@ from chaos.simulated.workers.escapes import Escape
 
 LINES_SHOWN: Final = 8
 PLACED: Final = "placed by the test"
+RESTARTED: Final = "restart_on"
 
 
 @attrs.frozen

@@ -64,7 +64,8 @@ class SimulatedWorker(Worker):
         self._simulation: Final = simulation
         self._function: Final = function
         self._restart_on: Final = restart_on
-        self._restarts = 0
+        self.restarts = list[int]()
+        """The numbers of the world's events at which an error of `restart_on` has ended it."""
         self._context: Final = _test_context(simulation)
         self._ended = trio.Event()
         self._result: Any = None
@@ -202,13 +203,13 @@ class SimulatedWorker(Worker):
             return False
         if len(self.lives) == 1 and not process.has_reached_point and not self._has_faults():
             return False  # it has failed to start
-        if self._restarts == RESTARTS_MAX:
+        if len(self.restarts) == RESTARTS_MAX:
             error.add_note(f"Worker {self.name} has already been restarted {RESTARTS_MAX} times.")
             return False
-        self._restarts += 1
         world: Any = self._simulation.world
         world.event("phase", f"{self.name} ends with {type(error).__name__}", self.name)
         was_due, self.will_restart = self.will_restart, True
+        self.restarts.append(len(world.events))
         world.kill_client(self.name)
         if not was_due:  # otherwise a fault is waiting to restart it
             Context().run(world.spawn, self._restart, process)

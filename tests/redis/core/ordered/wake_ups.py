@@ -29,7 +29,8 @@ def run_and_check(core, run=OrderedDatabases.run):
     assert not changed, f"a lost wake-up: {changed} was due to begin or end"
     late = [flow.__qualname__ for flow in times if new_times[flow] + ROUNDING_S < times[flow]]
     if any(log.applied.index < log.committed for log in core._host.logs.values()):
-        late = [each for each in late if each != "LogReplica._maintain"]  # it may apply entries lazily
+        # That flow may apply entries lazily.
+        late = [each for each in late if each != "LogReplica._maintain"]
     assert not late, f"a lost wake-up: {late} would have slept too long"
     return parts
 
