@@ -605,7 +605,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
                     self._node.environment,
                     self._metrics.clients,
                     partial(self._options.answer, principal),
-                    on_cut_off=partial(_note_cut_off, self._node, self._metrics.cut_off),
+                    on_cut_off=partial(_note_cut_off, self._node, self._metrics.cut_off, principal),
                     may_follow=partial(may_follow, principal),
                     health_flags=self._options.access_control.turns.health_flags,
                     flight=flight,
@@ -718,7 +718,9 @@ def _claim_of(hello: Hello) -> JournalClaim:
     return JournalClaim.from_wire(ends_ms, hello.journal_position)
 
 
-def _note_cut_off(node: NodeContext, count: Counter, remote: str, reason: str) -> None:
+def _note_cut_off(
+    node: NodeContext, count: Counter, principal: Principal, remote: str, reason: str
+) -> None:
     count.value += 1
-    node.client_failures.add(FailureKind.DISCONNECT, "front_door", reason, remote)
+    node.client_failures.add(FailureKind.DISCONNECT, "front_door", reason, principal.traced_as)
     node.log("warning", f"client {remote} was disconnected: {reason}", peer=remote)

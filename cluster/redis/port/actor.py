@@ -476,7 +476,7 @@ class RedisActor(Behaviour[ToRedisPort]):
                 del self._answering[pipeline]
                 self._reply_if_drained()
             if problem and number not in self._outcomes:
-                self._refused.record(problem, client.remote, FailureKind.DISCONNECT)
+                self._refused.record(problem, client.traced_as, FailureKind.DISCONNECT)
             if pipeline.is_reset:
                 self._outcomes.setdefault(number, "lost")
             await pipeline.stop()
@@ -512,7 +512,7 @@ class RedisActor(Behaviour[ToRedisPort]):
         """Count and log that this node ends a connection."""
         self._outcomes[client.number] = outcome
         if outcome != "given_up":  # then the client has left by itself
-            self._refused.record(why, client.remote, FailureKind.DISCONNECT)
+            self._refused.record(why, client.traced_as, FailureKind.DISCONNECT)
         text = f"resp: connection of {client.remote} ended: {why}"
         self._log.say(outcome, text, peer=client.remote)
 

@@ -191,6 +191,12 @@ class RespClient:
         return f"{self.principal.shown_as} {'' if self.user else self.short_name}".rstrip()
 
     @property
+    def traced_as(self) -> str:
+        """Its address, after its identity and any name that it has given itself."""
+        who = self.principal.traced_as if self.principal else self.remote
+        return f"'{self.short_name}' at {who}" if self.name else who
+
+    @property
     def short_name(self) -> str:
         """The name from CLIENT SETNAME, cut to a length that suits reports."""
         return self.name[:_NAME_BYTES_SHOWN].decode()

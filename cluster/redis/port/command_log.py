@@ -398,8 +398,7 @@ class CommandLog:
         if call.outcome:
             is_explained = call.outcome == "error" and call.reason != _REASONS["error"]
             kind = FailureKind.CALL if is_explained else kind_of(ended)
-            who = client.principal.traced_as if client.principal else client.remote
-            self.node.client_failures.add(kind, "resp", call.reason, who)
+            self.node.client_failures.add(kind, "resp", call.reason, client.traced_as)
         if is_slow:
             self._listed += 1
             row = SlowRequest(
