@@ -269,7 +269,7 @@ class Faults(WorldBase, NetworkFaults[FaultHandle]):
         self.node(node, UP, PAUSED)
         end = self._break_disk(node, fault)
         handle = self._stalling(text, end, node, outlives=not fault.is_lost)
-        return self._traced(handle, node, "disk")
+        return self._traced(handle, node, "impaired")
 
     def _traced(self, handle: FaultHandle, actor: str, verb: str) -> FaultHandle:
         """Record which node or actor a fault affects, and how, for the trace. Return `handle`."""

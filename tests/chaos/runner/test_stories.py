@@ -86,3 +86,12 @@ def test_a_link_that_stays_cut_is_named_after_a_paused_node_resumes(tmp_path, ca
     lines = story_of(scenario, tmp_path, capsys)
     cuts = [each for each in lines if each["kind"] == "needs_other_nodes_to_reach"]
     assert sorted((*each["nodes"], *each["peers"]) for each in cuts) == [("n1", "n3"), ("n3", "n1")]
+
+
+def test_a_disk_fault_is_told_in_a_sentence(tmp_path, capsys):
+    async def scenario(world):
+        with world.hang_disk("n3"):
+            await world.sleep(1)
+
+    lines = story_of(scenario, tmp_path, capsys, data_dir="disk")
+    assert "is impaired (fault: the disk of n3 hangs)" in [each["what"] for each in lines]
