@@ -2,7 +2,8 @@
 
 The run leaves the cluster as it found it. Its keys and the ids of its faults begin with a random
 prefix, by which `clean_up` removes them. Its faults are leases that it renews, so they also end if
-this process is killed. Traces are copied from the nodes' memory.
+this process is killed. If a node has lost one of them, the run ends, because its result would claim
+a fault that was not in force. Traces are copied from the nodes' memory.
 """
 
 import re
@@ -26,7 +27,7 @@ from cluster.client import connect
 from cluster.environment import RealEnvironment
 from cluster.errors import ClusterError
 from cluster.gateway.topics import NUMBER_MAX
-from cluster.management.active_faults import NOT_RESTARTED
+from cluster.management.active_faults import NOT_RESTARTED, NOTE, NOTE_TIMEOUT_S, PART
 from cluster.net.websocket.transport import WebSocketTransport
 from cluster.services.vocabulary import VOCABULARY
 
@@ -36,8 +37,14 @@ COPY_TRACE_S: Final = 2.0
 TRACE_RECORDS_MAX: Final = 500_000
 """The newest records of each node that are kept."""
 CLEAN_UP_S: Final = 30.0
-LASTING: Final = ("add", "lag", "skew", "freeze", "squeeze")
-"""The actions of the topic `faults` that begin a lasting fault."""
+NODE_FAULTS: Final = {
+    "lag": "lag {node} by {ms} ms",
+    "skew": "skew {node} by {ms:+} ms",
+    "freeze": "freeze {node}/{actor}",
+    "squeeze": "full mailbox {node}/{actor}",
+}
+"""The descriptions of the lasting faults of one node, by their action in the topic `faults`."""
+ENDINGS: Final = {"thaw": "freeze", "release": "squeeze"}
 CLIENT_NAMES: Final = "c[0-9]*"
 
 _PROCESS: Final = "it needs the node's process; use --processes"
@@ -133,6 +140,9 @@ class TargetWorld(RemoteWorld):
         self._existing: Final = {each.id: each for each in nodes}
         self._copies: Final[dict[str, TraceLog]] = {}
         self._next_seq: Final[dict[str, int]] = {}
+        self._leases: Final[dict[str, dict[str, Arguments]]] = {each.id: {} for each in nodes}
+        """The orders of the faults that must be in force, by node and id."""
+        self._has_lost_fault = False
         super().__init__(seed, nodes, nursery, access)
         self.key_prefix = key_prefix
         self.may_evict = any(each.may_evict for each in nodes)
@@ -168,18 +178,68 @@ class TargetWorld(RemoteWorld):
 
     async def _order(self, process: Node, order: Arguments) -> None:
         """Send an order as a lease, with the run's prefix in its id."""
-        if (action := order["action"]) in LASTING:
-            own_id = f"{self.key_prefix}{action}-{order.get('actor', '')}"
-            order = {"id": own_id, **order, "for_s": LEASE_S}
-        await super()._order(process, order)
+        node, action = process.id, str(order["action"])
+        kind = ENDINGS.get(action, action)
+        own_id = f"{self.key_prefix}{self.nodes.index(node)}{kind}-{order.get('actor', '')}"
+        fault_id = str(order.get("id", own_id))
+        if action in ("stop", *ENDINGS) or order.get("ms") == 0:
+            await self._end_lease(node, fault_id)
+            if kind in NODE_FAULTS:
+                await self._tell_others(node, {"action": "stop", "id": fault_id})
+        elif action in ("add", *NODE_FAULTS):
+            text = order.get("text") or NODE_FAULTS[kind].format(node=node, **order)
+            lease: Arguments = {"id": fault_id, "text": text, "for_s": LEASE_S, "renewed": True}
+            if kind in NODE_FAULTS:
+                await self._tell_others(node, {"action": NOTE, "node": node, "kind": kind, **lease})
+            await super()._order(process, {**order, **lease})
+            self._leases[node][fault_id] = lease
+        else:
+            await super()._order(process, order)
+
+    async def _tell_others(self, node: str, order: Arguments) -> None:
+        async def tell(other: str) -> None:
+            with suppress(ClusterError):  # the fault does not depend on its notes
+                await self._ask(other, "faults", order, NOTE_TIMEOUT_S)
+
+        async with trio.open_nursery() as nursery:
+            for other in filter(node.__ne__, self.nodes):
+                nursery.start_soon(tell, other)
+
+    async def _end_lease(self, node: str, fault_id: str) -> None:
+        leases = self._leases[node]
+        ended = [leases.pop(x) for x in [*leases] if fault_id in (x, x.partition(PART)[0])]
+        if not (await self.ask(node, "faults", action="stop", id=fault_id))["ended"] and ended:
+            self._lost(node, ended[0])
+
+    def _lost(self, node: str, lease: Arguments) -> None:
+        if self._has_lost_fault:  # several nodes may notice at once
+            return
+        self._has_lost_fault = True
+        raise NotPossible(
+            f"the fault '{lease['text']}' ended early at {node}, as noticed at {self.now_s():.1f} "
+            f"s: someone cleared it, or {node} restarted or took no renewal for {LEASE_S:g} s"
+        )
+
+    async def count_hits(self, *nodes: str) -> None:
+        """Also confirm the faults that last until the end of the run."""
+        await super().count_hits(*nodes)
+        for node in filter(self._leases.get, nodes):
+            await self._renew(node)
 
     async def _keep_renewing(self, node: str) -> None:
         while True:
             await trio.sleep(RENEW_S)
-            with suppress(ClusterError):  # the lease outlasts several attempts
-                await self.ask(
-                    node, "faults", action="renew", prefix=self.key_prefix, for_s=LEASE_S
-                )
+            await self._renew(node)
+
+    async def _renew(self, node: str) -> None:
+        before = dict(self._leases[node])  # orders may be carried out meanwhile
+        with suppress(ClusterError):  # the lease outlasts several attempts
+            answer = await self.ask(
+                node, "faults", action="renew", prefix=self.key_prefix, for_s=LEASE_S
+            )
+            for fault_id, lease in before.items():
+                if fault_id not in answer["renewed"] and self._leases[node].get(fault_id) is lease:
+                    self._lost(node, lease)
 
     # ------------------------------------------------------------------ traces
 
@@ -233,7 +293,9 @@ class TargetWorld(RemoteWorld):
             for node in self.nodes:
                 nursery.start_soon(release, node)
         if why := await self._remove_keys():
-            left.append(f"keys may be left ({why}): run hypercache clear {self.key_prefix}")
+            left.append(
+                f"keys may be left ({why}): run hypercache clear --prefix {self.key_prefix}"
+            )
         return left
 
     async def _remove_keys(self) -> str:

@@ -49,6 +49,7 @@ _SAME_OPTIONS: Final = {
     "--url URL": "-u --uri",
     "--token TOKEN": "-a --pass --password --auth",
     "--ttl DURATION": "--ex --expire --expiry",
+    "--for DURATION": "-d --duration --time --seconds --ttl",
     "--nodes N": "-n --count",
     "--keep DIR": "--dir --data-dir",
 }

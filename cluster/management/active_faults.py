@@ -3,9 +3,12 @@
 Faults of one subject may overlap, and the latest one is in force. For example, a lag of 100 ms for
 a minute is followed by one of 500 ms for ten seconds. When the second ends, the first applies
 again. The subject works normally only after the last fault has ended.
+
+A fault of one node may keep it from answering, so the other nodes report it too, from a note.
 """
 
 import math
+from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final
 
@@ -15,6 +18,13 @@ PART: Final = "#"
 """The ids `a` and `a#2` name parts of the fault `a`, which is reported once and ends as a whole."""
 NOT_RESTARTED: Final = ("replicator", "failure_detector")
 """The actors whose crash ends the node's process."""
+NOTE: Final = "note"
+"""The kind of entry that only reports a fault of another node."""
+NOTE_TIMEOUT_S: Final = 2.0
+"""How long a fault waits for the other nodes to take its note. They may be down."""
+RECENT_S: Final = 600.0
+RECENT_MAX: Final = 16
+"""How long faults that have ended are reported, and how many."""
 
 
 @attrs.frozen(kw_only=True)
@@ -22,15 +32,16 @@ class ActiveFault:
     """One fault at one node. Times are in seconds on the node's monotonic clock.
 
     Attributes:
-        kind: that of a network fault, or `freeze`, `squeeze`, `lag` or `skew`.
+        kind: that of a network fault, or `freeze`, `squeeze`, `lag`, `skew` or `note`.
         subject: tells apart the things that faults of this kind change, such as actors.
-        setting: the rule of a network fault, or the milliseconds of a lag or skew.
+        setting: the rule of a network fault, the milliseconds of a lag or skew, or a noted kind.
         text: a description for people.
         nodes: the nodes that it concerns.
         apply: puts it in force.
         undo: makes the subject work normally.
         began: when it was added.
         until: when it ends by itself.
+        is_renewed: whether a scenario keeps postponing that.
     """
 
     kind: str
@@ -38,10 +49,16 @@ class ActiveFault:
     setting: Any = None
     text: str
     nodes: tuple[str, ...]
-    apply: Callable[[], object]
-    undo: Callable[[], object]
+    apply: Callable[[], object] = lambda: None
+    undo: Callable[[], object] = lambda: None
     began: float
     until: float = math.inf
+    is_renewed: bool = False
+
+    def described(self) -> dict[str, Any]:
+        """Return the fields that are reported both before and after its end."""
+        kind = self.setting if self.kind == NOTE else self.kind
+        return {"text": self.text, "kind": kind, "nodes": list(self.nodes)}
 
 
 class ActiveFaults:
@@ -50,6 +67,8 @@ class ActiveFaults:
     def __init__(self) -> None:
         self.by_id: Final[dict[str, ActiveFault]] = {}
         self.on_end: Callable[[ActiveFault], None] = lambda _: None
+        self.ended: Final = deque[tuple[ActiveFault, float]](maxlen=RECENT_MAX)
+        """The latest faults that have ended, each with the time of its end."""
 
     def add(self, fault_id: str, fault: ActiveFault) -> None:
         """Put a fault in force. If that raises, nothing has changed."""
@@ -86,15 +105,19 @@ class ActiveFaults:
         return [
             {
                 "id": fault_id.partition(PART)[0],
-                "text": each.text,
-                "kind": each.kind,
-                "nodes": list(each.nodes),
+                **each.described(),
+                "renewed": each.is_renewed,
                 "age_s": round(now - each.began, 1),
                 "left_s": None if each.until == math.inf else round(max(0, each.until - now), 1),
             }
             for fault_id, each in self.by_id.items()
             if PART not in fault_id or fault_id.partition(PART)[0] not in self.by_id
         ]
+
+    def recent(self, now: float) -> list[dict[str, Any]]:
+        """Return the field `recent_faults` of `status`."""
+        rows = (each.described() | {"ago_s": round(now - at, 1)} for each, at in self.ended)
+        return [row for row in rows if row["ago_s"] < RECENT_S]
 
 
 def merged(statuses: Iterable[Mapping[str, Any] | None]) -> list[dict[str, Any]]:
@@ -106,4 +129,4 @@ def merged(statuses: Iterable[Mapping[str, Any] | None]) -> list[dict[str, Any]]
 def fault_text(row: Mapping[str, Any]) -> str:
     """Describe a reported fault, as in `cut n1 -> n2 (48 s left)`."""
     left = "until it is cleared" if row["left_s"] is None else f"{math.ceil(row['left_s'])} s left"
-    return f"{row['text']} ({left})"
+    return f"{row['text']} ({'renewed by a scenario' if row.get('renewed') else left})"

@@ -2,7 +2,7 @@
 
 A fault has the name and the arguments of its method in a scenario. Each node that it concerns gets
 the same order, and ends the fault by itself. If a node does not take the order, the fault is
-removed from the others again.
+removed from the others again. A fault of a single node is also noted at the other nodes.
 """
 
 import argparse
@@ -11,6 +11,7 @@ import math
 import os
 from collections.abc import Callable, Iterable, Mapping
 from fnmatch import fnmatchcase
+from functools import partial
 from typing import Any, Final
 
 import attrs
@@ -21,7 +22,7 @@ from cluster.cli.parsing import Commands, checked
 from cluster.cli.shell import Shell, seconds
 from cluster.core.messages.operations import FailureDetail
 from cluster.errors import ConfigError, Unavailable
-from cluster.management.active_faults import NOT_RESTARTED, fault_text, merged
+from cluster.management.active_faults import NOT_RESTARTED, NOTE, NOTE_TIMEOUT_S, fault_text, merged
 from cluster.management.control.fault_topic import fields_of
 from cluster.management.diagnosis.answers import Answer, SurveyedMember
 from cluster.net.dial_causes import DialCause
@@ -90,6 +91,8 @@ class Orders(NetworkFaults[Order]):
     def _on_wire(self, text: str, sources: Names, targets: Names, both: bool, **rule: Any) -> Order:
         rule.pop("times", None)  # nodes cannot share a count of frames
         made = FaultRule(sources=self._select(sources), targets=self._select(targets), **rule)
+        if len(made.sources | made.targets) == 1:
+            raise ValueError(f"both sides are {min(made.sources)}; name two different nodes")
         text = f"{text} {sources} {'<->' if both else '->'} {targets}"
         arguments = fields_of("", made) | {"action": "add", "both": both}
         return Order(text, made.sources | made.targets, arguments)
@@ -151,8 +154,7 @@ def _usage(name: str) -> str:
 
 async def _fault(shell: Shell, arguments: argparse.Namespace) -> int:
     if "timeout_s" not in arguments:
-        timeout_s = max(shell.options.timeout_s, TIMEOUT_S_DEFAULT)
-        shell = attrs.evolve(shell, options=attrs.evolve(shell.options, timeout_s=timeout_s))
+        shell = _with_timeout(shell, max(shell.options.timeout_s, TIMEOUT_S_DEFAULT))
     name, words = arguments.name.replace("_", "-"), arguments.words
     flags = {each: value for each in FLAGS if (value := getattr(arguments, each))}
     if name in FAULTS:
@@ -164,7 +166,13 @@ async def _fault(shell: Shell, arguments: argparse.Namespace) -> int:
         )
     if flags or len(words) > (name == "clear"):
         raise ConfigError("fault: expected `fault list` or `fault clear [ID]`, without options")
+    if words in (["all"], ["*"]):
+        raise ConfigError("fault: to end all faults, run `hypercache fault clear` without an ID")
     return await _list_or_clear(shell, words, clears=name == "clear")
+
+
+def _with_timeout(shell: Shell, timeout_s: float) -> Shell:
+    return attrs.evolve(shell, options=attrs.evolve(shell.options, timeout_s=timeout_s))
 
 
 async def _members(shell: Shell) -> dict[str, SurveyedMember]:
@@ -179,7 +187,9 @@ async def _members(shell: Shell) -> dict[str, SurveyedMember]:
 
 async def _add(shell: Shell, name: str, words: list[str], flags: dict[str, Any]) -> int:
     if len(words) != len(operands := _operands(name)):
-        raise ConfigError(f"fault: expected {_usage(name)}")
+        takes_lists = any(each.annotation is Names for each in operands)
+        hint = "; join the nodes of one side with commas, as in n2,n3" if takes_lists else ""
+        raise ConfigError(f"fault: expected {_usage(name)}{hint}")
     for_s = flags.pop("for_s", FOR_S_DEFAULT)
     for flag in flags.keys() - inspect.signature(FAULTS[name]).parameters.keys():
         raise ConfigError(f"fault: {name} takes no --{flag}")
@@ -198,10 +208,16 @@ async def _add(shell: Shell, name: str, words: list[str], flags: dict[str, Any])
         return DONE
     row = {"id": os.urandom(ID_BYTES).hex(), "text": order.text}  # noqa: TID251 - never simulated
     sent = {**order.arguments, **row, "for_s": for_s}
+    others = [each for each in members.values() if each not in concerned]
+    tell_others = partial(ask_all, _with_timeout(shell, NOTE_TIMEOUT_S), others, "faults")
+    if sent["action"] != "add":
+        note: dict[str, Any] = {"node": concerned[0].id, "kind": sent["action"], "for_s": for_s}
+        await tell_others(action=NOTE, **row, **note)
     answers = await ask_all(shell, concerned, "faults", **sent)
     if any(each.error for each in answers):
         undone = await ask_all(shell, concerned, "faults", action="stop", id=row["id"])
         unsure = ", ".join(each.member.id for each in undone if each.error)
+        await tell_others(action="stop", id=row["id"], spare=unsure)
         rest = f"it may be active at {unsure} for {for_s:g} s"
         _require(answers, rest if unsure else "the fault is not active on any node")
     shown = row | {"nodes": sorted(order.nodes), "left_s": for_s}
@@ -240,23 +256,33 @@ async def _list_or_clear(shell: Shell, ids: list[str], *, clears: bool) -> int:
     if clears:
         order = {"action": "stop", "id": ids[0]} if ids else {"action": "clear", "prefix": ""}
         reached = [each.member for each in answers if each.body]
-        answers += await ask_all(shell, reached, "faults", **order)
+        first = [x for x in reached if any(x.id in row["nodes"] for row in rows)]
+        for some in (first, [x for x in reached if x not in first]):  # notes outlast their faults
+            spare = ",".join(_silent(answers))
+            answers += await ask_all(shell, some, "faults", **order, spare=spare)
+    silent = _silent(answers)
+    kept = [each for each in rows if clears and silent.keys() >= {*each["nodes"]}]
+    rows = [each for each in rows if each not in kept]
     if shell.output.as_json:
         shell.output.json({"ended" if clears else "faults": rows})
-    elif not rows:
-        shell.output.remark(f"no active fault has the id {ids[0]}" if ids else "no active faults")
-    elif clears:
+    elif rows and clears:
         shell.output.line("\n".join(f"ended {each['id']}: {each['text']}" for each in rows))
-    else:
-        cells = [(x["id"], x["left_s"] and f"{math.ceil(x['left_s'])}s", x["text"]) for x in rows]
-        shell.output.table(("id", "left", "fault"), cells)
-    silent = [each for each in answers if each.error and _may_have_faults(each)]
-    for each in silent:
-        shell.output.remark(f"{each.member.id} may still have faults: {each.error}")
+    elif rows:
+        shell.output.table(("id", "left", "fault"), [(x["id"], _left(x), x["text"]) for x in rows])
+    elif not silent:
+        shell.output.remark(f"no active fault has the id {ids[0]}" if ids else "no active faults")
+    for node, error in silent.items():
+        shell.output.remark(f"{node} may still have faults: {error}")
+    for each in kept:
+        shell.output.remark(f"not ended: {fault_text(each)}; wait, or use a longer --timeout")
     return UNAVAILABLE if silent else NOT_FOUND if ids and not rows else DONE
 
 
-def _may_have_faults(failed: Answer) -> bool:
-    """Whether a node that gave no answer may be running, and with `--chaos`."""
-    is_off = failed.detail == FailureDetail.UNKNOWN_TOPIC
-    return not is_off and failed.cause is not DialCause.NOT_LISTENING
+def _left(row: Mapping[str, Any]) -> Any:
+    return "renewed" if row["renewed"] else row["left_s"] and f"{math.ceil(row['left_s'])}s"
+
+
+def _silent(answers: list[Answer]) -> dict[str, str]:
+    """Return the errors of the nodes that gave no answer, but may be running with `--chaos`."""
+    failed = (x for x in answers if x.error and x.detail != FailureDetail.UNKNOWN_TOPIC)
+    return {x.member.id: x.error for x in failed if x.cause is not DialCause.NOT_LISTENING}

@@ -606,6 +606,9 @@ class ControlApi(ControlAccess):
             "open": self._config.token_warning(),
             "lenient": self._permissive_mode.texts(),
             "faults": self._active_faults(),
+            "recent_faults": self._faults.active.recent(trio.current_time())
+            if self._faults
+            else [],
         }
 
     async def _members(self, given: Arguments, timeout_s: float) -> Any:

@@ -7,7 +7,7 @@ Faults may name this node, members that it knows, and addresses. The node itself
 """
 
 import math
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import ExitStack, suppress
 from functools import partial
 from typing import Any, Final, Protocol, TypeAlias
@@ -19,7 +19,7 @@ from actors import ActorSystem, NoSuchActor
 from cluster.errors import InvalidValue
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.topics import Topic
-from cluster.management.active_faults import ActiveFault, ActiveFaults
+from cluster.management.active_faults import NOTE, ActiveFault, ActiveFaults
 from cluster.management.control.lag_injector import LAG_INJECTOR, LAG_MS_MAX, Expire, Lag
 from cluster.management.control.story_problems import record_fault
 from cluster.net.addresses import parse_address
@@ -45,7 +45,7 @@ BYTES_PER_SECOND_MAX: Final = 1 << 40
 NAMES_MAX: Final = 256
 DELAY_MS_MAX: Final = int(DELAY_S_MAX * 1000)
 FOR_S_MAX: Final = 7 * 24 * 3600
-LABELS: Final = ("id", "text", "for_s")
+LABELS: Final = ("id", "text", "for_s", "renewed")
 """The optional arguments of a lasting fault of one node."""
 
 FIELDS_BY_KIND: Final[Mapping[str, tuple[str, ...]]] = {
@@ -111,7 +111,7 @@ class FaultsTopic:
         self._crashes = 0
         self._actions: Final[dict[str, tuple[Topic, *tuple[str, ...]]]] = {
             "add": (self._add,),
-            "stop": (self._stop, "id"),
+            "stop": (self._stop, "id", "spare"),
             "clear": (self._clear,),
             "list": (self._list,),
             "skew": (self._skew, "ms", *LABELS),
@@ -122,6 +122,7 @@ class FaultsTopic:
             "squeeze": (self._squeeze, "actor", *LABELS),
             "release": (self._release, "actor"),
             "renew": (self._renew, "prefix", "for_s"),
+            NOTE: (self._note, "id", "node", "kind", *LABELS),
         }
         """By name: the function of an action, and its arguments. The first one is required."""
 
@@ -149,7 +150,8 @@ class FaultsTopic:
         """Put a fault in force for the time that the request gives; see `ActiveFault`."""
         if len(self._active.by_id) >= RULES_MAX:
             raise InvalidValue(f"{given.topic}: {RULES_MAX} faults are active; stop some first")
-        fault = ActiveFault(began=trio.current_time(), until=self._until(given), **fields)
+        fields |= {"until": self._until(given), "is_renewed": given.flag("renewed")}
+        fault = ActiveFault(began=trio.current_time(), **fields)
         try:
             self._active.add(fault_id, fault)
         except ValueError as error:
@@ -158,8 +160,8 @@ class FaultsTopic:
         record_fault(self._system.trace, fault.text, 0.0, is_active=True)
 
     def _record_end(self, fault: ActiveFault) -> None:
-        age_s = trio.current_time() - fault.began
-        record_fault(self._system.trace, fault.text, age_s, is_active=False)
+        self._active.ended.append((fault, now := trio.current_time()))
+        record_fault(self._system.trace, fault.text, now - fault.began, is_active=False)
 
     def _until(self, given: Arguments) -> float:
         if not given.has("for_s"):
@@ -172,21 +174,37 @@ class FaultsTopic:
     def _of_kinds(self, *kinds: str) -> dict[str, ActiveFault]:
         return {at: each for at, each in self._active.by_id.items() if each.kind in kinds}
 
+    def _end(self, given: Arguments, fault_ids: Iterable[str]) -> Any:
+        """End these faults, except for the notes about the nodes in `spare`."""
+        spared = given.text("spare").split(",")
+        kept = {at for at, each in self._of_kinds(NOTE).items() if each.nodes[0] in spared}
+        return {"ended": self._active.stop({*fault_ids} - kept)}
+
+    async def _note(self, given: Arguments, _: float) -> Any:
+        """Report that another `node` has a fault of a `kind`, without injecting anything here."""
+        given.need("node", "kind", "text")
+        node, kind = (given.text(each)[:TEXT_CHARS_MAX] for each in ("node", "kind"))
+        if not self._active.of(NOTE, fault_id := given.text("id")):
+            self._check_new_id(given, fault_id)
+        fields = {"subject": fault_id, "setting": kind, "text": _text(given, ""), "nodes": (node,)}
+        self._begin(given, fault_id, kind=NOTE, **fields)
+        return {"id": fault_id}
+
     async def _stop(self, given: Arguments, _: float) -> Any:
         """End the fault `id`; has no effect if it has ended."""
-        return {"ended": self._active.stop([given.text("id")])}
+        return self._end(given, [given.text("id")])
 
     async def _clear(self, given: Arguments, _: float) -> Any:
         """End the faults whose id begins with `prefix`, or without it all network faults."""
-        given.allow("action", "prefix")
+        given.allow("action", "prefix", "spare")
         chosen = self._with_prefix(given) if given.has("prefix") else self._of_kinds(*KINDS)
-        return {"ended": self._active.stop(chosen)}
+        return self._end(given, chosen)
 
     async def _renew(self, given: Arguments, _: float) -> Any:
         """Let the faults whose id begins with `prefix` end `for_s` seconds from now."""
         self._active.renew(renewed := self._with_prefix(given), self._until(given))
         self._system.ref(LAG_INJECTOR).tell_control(Expire())
-        return {"renewed": len(renewed)}
+        return {"renewed": renewed}
 
     async def _list(self, _given: Arguments, _: float) -> Any:
         """All active faults, and how many frames they have affected since the start."""
@@ -215,7 +233,7 @@ class FaultsTopic:
             raise InvalidValue(f"{given.topic}: kind must be one of {', '.join(KINDS)}")
         fields = FIELDS_BY_KIND[kind]
         needed = ("id", "kind", "sources", "targets", *fields)
-        given.allow("action", *needed, "both", "text", "for_s")
+        given.allow("action", *needed, "both", *LABELS)
         given.need(*(each for each in needed if each not in OPTIONAL))
         self._check_new_id(given, given.text("id"))
         sources = await self._hosts(given, "sources", timeout_s)
@@ -338,7 +356,10 @@ class FaultsTopic:
         except NoSuchActor as error:
             raise InvalidValue(f"{given.topic}: {error}") from None
         self._crashes += 1
-        record_fault(self._system.trace, f"crash {path[1:]}", 0.0, is_active=False)
+        fields: dict[str, Any] = {"text": f"crash {path[1:]}", "nodes": (self._me,)}
+        self._record_end(
+            ActiveFault(kind="crash", subject=path, began=trio.current_time(), **fields)
+        )
         return {"crashed": path}
 
     async def _freeze(self, given: Arguments, _: float) -> Any:

@@ -10,6 +10,7 @@ from typing import Final
 
 import attrs
 
+from cluster.management.diagnosis.fault_checks import with_recent_fault
 from cluster.management.diagnosis.findings import Check, Finding
 from cluster.management.diagnosis.situation import Presence, Situation
 from cluster.parsing.values import host_of
@@ -23,9 +24,12 @@ _OF_NETWORK_FAULTS: Final = (
 _OF_FAULTS: Final = {
     "freeze": (Check.ACTORS,),
     "squeeze": (Check.ACTORS, Check.REFUSALS),
-    "lag": (Check.CPU, Check.STALLS, Check.PACE, Check.PROBES, Check.ACTORS),
+    "lag": (
+        Check.CPU, Check.STALLS, Check.PACE, Check.PROBES, Check.ACTORS,
+        Check.CLIENTS, Check.REFUSALS,
+    ),
     "skew": (Check.CLOCKS,),
-}
+}  # fmt: skip
 
 
 @attrs.frozen
@@ -61,7 +65,9 @@ def with_causes(situation: Situation, findings: Sequence[Finding]) -> list[Findi
             roots[each.check] = roots.get(each.caused_by, each.caused_by)
     linked = [attrs.evolve(each, caused_by=roots.get(each.check, "")) for each in findings]
     return [  # there is nothing to repair in a drill
-        attrs.evolve(x, advice=problems[x.caused_by].advice) if x.caused_by == Check.FAULTS else x
+        attrs.evolve(x, advice=problems[x.caused_by].advice)
+        if x.caused_by == Check.FAULTS
+        else with_recent_fault(situation, x)
         for x in linked
     ]
 
@@ -72,6 +78,13 @@ def _fault_rules(situation: Situation, _failures: Sequence[str]) -> Iterator[_Ru
     for fault in situation.faults:
         symptoms = _OF_FAULTS.get(fault["kind"], _OF_NETWORK_FAULTS)
         yield _Rule(Check.FAULTS, symptoms, {*fault["nodes"]}.difference(down))
+    lagging = {x["nodes"][0] for x in situation.faults if x["kind"] == "lag"}.difference(down)
+    if lagging:  # to its peers, a node that lags looks cut off or far away
+        yield _Rule(Check.FAULTS, (Check.MEMBERS,), lagging)
+        if all(lagging & {each.source, each.target} for each in situation.cuts):
+            yield _Rule(Check.FAULTS, (Check.LINKS, Check.SUSPICIONS))
+        if all(lagging & {*link} for link in situation.distant_links):
+            yield _Rule(Check.FAULTS, (Check.DISTANCE,))
 
 
 def _actor_rules(situation: Situation, failures: Sequence[str]) -> Iterator[_Rule]:

@@ -136,6 +136,12 @@ class Situation:
         return merged(self._statuses)
 
     @property
+    def recent_faults(self) -> list[dict[str, Any]]:
+        """The injected faults that have ended in the last minutes, latest first."""
+        rows = (row for each in self._statuses for row in each.get("recent_faults", ()))
+        return sorted(rows, key=lambda row: row["ago_s"])
+
+    @property
     def with_ring(self) -> list[NodeAnswers]:
         """The nodes that have answered, and have a ring of this cluster."""
         return [each for each in self.nodes if each.has_ring and each not in self.strays]

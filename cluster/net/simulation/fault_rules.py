@@ -133,8 +133,8 @@ class FaultRule:
             raise ValueError(f"a {self.kind} rate must be 0 to 1, not {self.rate}")
         if not 0 <= self.low_s <= self.high_s <= DELAY_S_MAX:
             raise ValueError(
-                f"a delay is low to high, 0 to {DELAY_S_MAX:g} seconds, "
-                f"not {self.low_s:g} to {self.high_s:g}"
+                f"a delay must go from low to high, within 0 to {DELAY_S_MAX * 1000:,.0f} ms, "
+                f"not {self.low_s * 1000:g} to {self.high_s * 1000:g} ms"
             )
         self._check_rest()
 
@@ -146,7 +146,7 @@ class FaultRule:
             )
         if not 0 <= self.window_s <= DELAY_S_MAX:
             raise ValueError(
-                f"a window must be 0 to {DELAY_S_MAX:g} seconds, not {self.window_s:g}"
+                f"a window must be 0 to {DELAY_S_MAX * 1000:,.0f} ms, not {self.window_s * 1000:g}"
             )
         if self.kind == "slow_link" and self.bytes_per_second < 1:
             raise ValueError("a slow link carries at least 1 byte per second")

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from cluster.core.messages.operations import FailureDetail
-from cluster.errors import Forbidden, InvalidValue, Timeout
+from cluster.errors import ConfigError, Forbidden, InvalidValue, Timeout
 from cluster.gateway.arguments import Arguments
 from cluster.management.control.fault_topic import FaultsTopic, NodeFaults
 from cluster.net.simulation.fault_rules import FaultTable
@@ -106,7 +106,7 @@ async def test_arguments_mean_what_they_do_in_a_scenario(autojump_clock):
     assert cluster.systems["n3"].done == [
         ("suspend", "/n3/a"), ("squeeze", "/n3/b"), ("crash", "/n3/c"),
     ]  # fmt: skip
-    assert cluster.left_s() == {"n1": [300], "n2": [300], "n3": [60, 60, 60]}
+    assert cluster.left_s() == {"n1": [300, 60, 60, 60], "n2": [300, 60, 60, 60], "n3": [60] * 3}
 
 
 async def test_faults_are_listed_once_and_cleared_singly_or_together(autojump_clock):
@@ -118,7 +118,7 @@ async def test_faults_are_listed_once_and_cleared_singly_or_together(autojump_cl
     assert rows[1] == [first, "50s", "partition n1 <-> n2,n3"]
     assert [row[1:] for row in rows[2:]] == [["20s", "skew n2 by +100 ms"]]
     assert (await cluster.fault(f"clear {first}")).code == 0
-    assert cluster.left_s() == {"n2": [20]}
+    assert cluster.left_s() == {name: [20] for name in MEMBERS}
     assert (await cluster.fault(f"clear {first}")).code == 1
     assert (await cluster.fault("clear")).code == 0
     assert (cluster.left_s(), cluster.faults["n2"].clock.skew_ms) == ({}, 0)
@@ -153,6 +153,26 @@ async def test_clear_fails_only_for_a_node_that_may_still_have_faults(autojump_c
     assert (await cluster.fault("clear")).code == 0
 
 
+@pytest.mark.parametrize("unanswered", [None, "clear"])
+async def test_other_nodes_report_a_fault_until_its_node_has_ended_it(unanswered, autojump_clock):
+    cluster = Cluster()
+    await cluster.fault("lag n2 5000 --for 30s")
+    cluster.failures["n2", unanswered] = Timeout("too slow")
+    assert b"lag n2 by 5000 ms" in (await cluster.fault("list")).out
+    ran = await cluster.fault("clear")
+    assert (ran.code, ran.out, [*cluster.left_s()]) == (3, b"", [*MEMBERS])
+    assert "not ended: lag n2 by 5000 ms" in ran.err
+    assert "no active faults" not in ran.err
+    cluster.failures.clear()
+    assert ((await cluster.fault("clear")).code, cluster.left_s()) == (0, {})
+
+
+async def test_a_fault_of_one_node_does_not_need_the_others(autojump_clock):
+    cluster = Cluster()
+    del cluster.nodes["n3:1"]
+    assert ((await cluster.fault("lag n2 50")).code, [*cluster.left_s()]) == (0, ["n1", "n2"])
+
+
 async def test_a_missing_scope_is_not_allowed(autojump_clock):
     cluster = Cluster()
     cluster.failures["n1", None] = Forbidden("needs admin")
@@ -175,6 +195,10 @@ async def test_a_missing_scope_is_not_allowed(autojump_clock):
         ("cut n1 n2 --for 9999h", "for_s must be a number from 0 to 604800"),
         ("freeze-actor n1 control", "control must keep running"),
         ("crash-actor n1 replicator", "would end the node"),
+        ("partition n1 n1", "both sides are n1"),
+        ("partition n1 n2 n3", "with commas"),
+        ("clear all", "without an ID"),
+        ("delay n1 n2 200 50", "not 200 to 50 ms"),
         ("list n1", "expected `fault list`"),
     ],
 )
@@ -183,6 +207,11 @@ async def test_a_mistake_is_a_usage_error_and_changes_nothing(line, reason, auto
     ran = await cluster.fault(line)
     assert (ran.code, cluster.left_s()) == (2, {})
     assert reason in ran.err
+
+
+async def test_the_duration_option_of_other_tools_is_answered_with_for():
+    with pytest.raises(ConfigError, match="use --for"):
+        await Cluster().fault("isolate n1 --duration 2s")
 
 
 async def test_status_names_each_fault_once():

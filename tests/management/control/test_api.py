@@ -89,6 +89,7 @@ async def test_status():
             "open": "",
             "lenient": [],
             "faults": [],
+            "recent_faults": [],
         }
 
 

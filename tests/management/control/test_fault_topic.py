@@ -404,7 +404,7 @@ async def test_faults_are_renewed_and_cleared_by_the_prefix_of_their_ids(world):
     await world.do("skew", id="mine-2", ms=1, for_s=5)
     await world.add(id="short", for_s=5)
     await world.do("skew", id="long", ms=2)
-    assert await world.do("renew", prefix="mine-", for_s=30) == {"renewed": 2}
+    assert await world.do("renew", prefix="mine-", for_s=30) == {"renewed": ["mine-1", "mine-2"]}
     await trio.sleep(10)
     assert [each["left_s"] for each in await reported(world)] == [20, 20, None]
     assert await world.do("clear", prefix="mine-") == {"ended": 2}
@@ -438,3 +438,28 @@ async def test_the_story_has_a_fault_that_ended_between_two_reviews(world):
     begun, ended = [str(each) for each in story["episodes"] if "cut n1 -> n2" in str(each)]
     assert "active" in begun
     assert "ended" in ended
+
+
+@broken
+async def test_a_note_is_reported_like_its_fault_and_injects_nothing(world):
+    await world.do("note", id="a", node="n2", kind="lag", text="lag n2 by 500 ms", for_s=5)
+    [row] = await reported(world)
+    assert (row["kind"], row["nodes"], row["left_s"]) == ("lag", ["n2"], 5)
+    assert (await world.do("list"))["lag_ms"] == 0
+    assert "lag n2 by 500 ms" in str(await world.control.answer("story", {}, 1.0))
+    await trio.sleep(6)
+    assert await reported(world) == []
+
+
+@broken
+async def test_ended_faults_and_crashes_are_reported_for_ten_minutes(world):
+    async def recent():
+        status = await world.control.answer("status", {"partial": 1}, 1.0)
+        return [(each["kind"], round(each["ago_s"])) for each in status["recent_faults"]]
+
+    await world.do("crash", actor=LAG_INJECTOR)
+    await world.add(for_s=5)
+    await trio.sleep(40)
+    assert await recent() == [("crash", 40), ("cut", 35)]
+    await trio.sleep(600)
+    assert await recent() == []

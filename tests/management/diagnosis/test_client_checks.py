@@ -14,9 +14,11 @@ from cluster.core.identity.proofs import digest_of
 from cluster.core.telemetry.calls import Call
 from cluster.core.telemetry.client_failures import FailureKind, kind_of
 from cluster.errors import Contended, Forbidden, Unauthorized
+from cluster.management.diagnosis.causes import with_causes
 from cluster.management.diagnosis.checks import diagnose
-from cluster.management.diagnosis.findings import Check
+from cluster.management.diagnosis.findings import Check, judged
 from cluster.management.diagnosis.node_answers import FAILURES_TOLD_S
+from cluster.management.diagnosis.situation import Situation
 from cluster.management.http.app import make_app
 from cluster.management.http.data_endpoints import DataEndpoints
 from cluster.redis import channels
@@ -145,13 +147,15 @@ async def test_contention_for_a_lock_is_reported_for_ten_minutes():
 @pytest.mark.slow
 @virtual()
 async def test_a_subscriber_that_is_cut_off_fails_no_request():
-    async with redis_cluster(1) as cluster:
-        await (await talker(cluster))("SUBSCRIBE news")
+    async with redis_cluster(1, RULES) as cluster:
+        redis = await talker(cluster)
+        for line in ("AUTH all", "CLIENT SETNAME feed", "SUBSCRIBE news"):
+            await redis(line)
         services_of(cluster).publisher.channels.cut_off(channels.TOO_SLOW)
         await trio.sleep(1)
-        found, rows = await doctor(cluster), await story(cluster)
+        found, rows = await doctor(cluster, "all"), await story(cluster, "all")
     assert counts(rows) == [("resp", "client_disconnect", 1)]
-    assert f"from talker1: {channels.TOO_SLOW}" in found[Check.DISCONNECTS]["seen"]
+    assert f"from 'feed' at all@talker1: {channels.TOO_SLOW}" in found[Check.DISCONNECTS]["seen"]
     assert found[Check.REQUESTS]["headline"] == "Requests succeed"
 
 
@@ -257,7 +261,13 @@ def test_failures_are_compared_with_attempts_of_their_own_kind(op, operations, t
 
 @pytest.mark.parametrize(
     ("kind", "nodes", "is_cause"),
-    [("cut", ["n1", "n2"], True), ("cut", ["n1", "n3"], False), ("skew", ["n1", "n2"], False)],
+    [
+        ("cut", ["n1", "n2"], True),
+        ("cut", ["n1", "n3"], False),
+        ("skew", ["n1", "n2"], False),
+        ("lag", ["n2"], True),
+        ("lag", ["n3"], False),
+    ],
 )
 def test_a_drill_is_reported_and_explains_only_what_it_can_cause(kind, nodes, is_cause):
     fault = {"id": "a", "text": "a drill", "kind": kind, "nodes": nodes, "age_s": 1, "left_s": 9}
@@ -266,3 +276,27 @@ def test_a_drill_is_reported_and_explains_only_what_it_can_cause(kind, nodes, is
     assert found[Check.FAULTS]["seen"] == "a drill (9 s left)"
     assert found[Check.LINKS]["caused_by"] == (Check.FAULTS if is_cause else "")
     assert ("fault clear" in found[Check.LINKS]["advice"]) is is_cause
+
+
+def test_doctor_does_not_advise_waiting_for_a_fault_that_a_scenario_renews():
+    fault = {"id": "a", "text": "x", "kind": "cut", "nodes": [], "left_s": 30, "renewed": True}
+    [found] = [x for x in diagnose(seen_by("n1", faults=[fault])) if x.check == Check.FAULTS]
+    assert found.seen == "x (renewed by a scenario)"
+    assert "wait" not in found.advice
+
+
+@pytest.mark.parametrize(
+    ("kind", "node", "check", "is_named"),
+    [
+        ("crash", "n2", Check.ACTORS, True),
+        ("crash", "n3", Check.ACTORS, False),
+        ("lag", "n2", Check.REFUSALS, True),
+        ("lag", "n2", Check.ACTORS, False),
+        ("lag", "n2", Check.MEMBERS, False),
+    ],
+)
+def test_advice_names_a_recent_drill_that_may_explain_it(kind, node, check, is_named):
+    fault = {"text": "the drill", "kind": kind, "nodes": [node], "ago_s": 35}
+    situation = Situation.of(seen_by("n1", recent_faults=[fault]))
+    [found] = with_causes(situation, [judged(check, "x", "look", headline="x").about(["n2"])])
+    assert ("the drill" in found.advice) is is_named

@@ -131,7 +131,7 @@ def test_watchers_are_told_of_changes_until_they_leave():
         ({"rate": math.nan}, "rate must be 0 to 1"),
         ({"low_s": 2, "high_s": 1}, "low to high"),
         ({"low_s": -1}, "low to high"),
-        ({"high_s": 4000}, "0 to 3600 seconds"),
+        ({"high_s": 4000}, "0 to 3,600,000 ms"),
         ({"distribution": "normal"}, "uniform, exponential, pareto"),
         ({"window_s": -1}, "a window must be"),
         ({"kind": "slow_link"}, "at least 1 byte"),

@@ -33,7 +33,7 @@ export function showSummary(body, { page, stale, hasFindings }) {
 
 /** Says on every page that the trouble may be a drill. */
 function showFaults(faults) {
-  const items = faults.map(({ text, left_s: left }) => element("li", {}, `${text} (${left === null ? "until it is cleared" : `${span(left)} left`})`));
+  const items = faults.map(({ text, left_s: left, renewed }) => element("li", {}, `${text} (${renewed ? "renewed by a scenario" : left === null ? "until it is cleared" : `${span(left)} left`})`));
   banner.hidden = !faults.length;
   fill(banner, [
     element("p", {}, element("strong", {}, `Drill: ${counted(faults.length, "injected fault")}. `), "To end it, run ", element("code", {}, "hypercache fault clear"), "."),
