@@ -44,6 +44,8 @@ from cluster.services.node_context import NodeContext
 
 GROWTH: Final = 3
 """A segment is compacted when it is this many times as large as the rows."""
+PORTIONS_MAX: Final = 16
+"""How many portions are written at once if that many entries are waiting."""
 PAUSE_S: Final = 0.005
 """Pause between two portions of a compaction, which limits it to 50 MB/s."""
 CHECK_S: Final = 3.0
@@ -329,14 +331,18 @@ class LogWriter:
 
     def _take(self, generation: _Generation) -> list[bytes]:
         """Return the contents of the next append; none if nothing is due."""
-        portion_bytes = self._limits.portion_bytes
+        # Commits do not wait for every owner, so a slower disk keeps up by syncing less often.
+        usual_bytes = self._limits.portion_bytes
+        portion_bytes = min(max(usual_bytes, generation.queued_bytes), PORTIONS_MAX * usual_bytes)
         contents = generation.take_entries(portion_bytes)
         if generation.contents is not None:
             # Entries wait for an image that does not continue. A backlog must not starve it.
             is_urgent = generation.entries or not generation.continues
             if is_urgent or self._ctx.now() >= self._image_due_at:
                 self._image_due_at = math.inf
-                contents += generation.take_image(portion_bytes)
+                contents += generation.take_image(
+                    usual_bytes if generation.continues else portion_bytes
+                )
         if self._is_seal_due:
             self._is_seal_due = False
             return contents or [SEAL]

@@ -19,7 +19,7 @@ from tests.redis.ordered.files.test_writer import owner_on
 async def two_segments():
     """Return the segments of a log in the middle of a compaction, and its state."""
     disk = MemoryFiles(latency_s=0.0001)
-    for count in 6, 2:
+    for count in 6, 1:
         async with owner_on(disk) as owner:
             for _ in range(count):
                 owner.commit()
