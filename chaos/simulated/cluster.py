@@ -67,6 +67,7 @@ HEARTBEATS: Final = frozenset(
 HEARTBEAT_BYTES_MAX: Final = 2048
 """Larger frames are never taken for heartbeats: a simulated cluster has too few members for that.
 """
+START_AGAIN_S: Final = 1.0
 RECORDS_KEPT: Final = 300_000
 """How many trace records are kept of each life: the newest ones, of about 300 bytes each."""
 VIRTUAL_NODES_DEFAULT: Final = 256
@@ -345,6 +346,17 @@ class SimulatedCluster:
         )
         return journal, await load_logs(journal, config.cluster_name, config.node_id, warn)
 
+    async def _load_again(self, config: Config) -> tuple[LoadedJournal | None, _Logs]:
+        """A process exits if its disk fails at a boot, and its service manager starts it again."""
+        while True:
+            try:
+                return await self._load(config)
+            except OSError as error:
+                if error.errno != self.disks[config.node_id].failure:
+                    raise
+                logger.bind(node=config.node_id).error("cannot start: {}", error)
+                await trio.sleep(START_AGAIN_S)
+
     def _make_node(
         self,
         config: Config,
@@ -416,7 +428,7 @@ class SimulatedCluster:
                     boots_left = 0 if node.serving.is_set() else boots_left - 1
                 if not (node.outdated_by and boots_left):
                     raise
-                journal, logs = await self._load(node.config)
+                journal, logs = await self._load_again(node.config)
                 if journal is not None and node.is_rolled_back:
                     journal.found.note_rolled_back()
                 life.earlier.append(node)
