@@ -40,7 +40,11 @@ class _Repeats:
 
 
 class ClientFailures:
-    """The failures at one node. A reason is recorded at once, and its repeats once per second."""
+    """The failures at one node. A reason is recorded at once, and its repeats once per second.
+
+    All actors share this object, like the trace that it writes to. It must stay write-only, so
+    that no actor's behaviour depends on what another has added.
+    """
 
     def __init__(self, trace: TraceLog, registry: Registry, clock: NodeClock) -> None:
         self._trace: Final = trace

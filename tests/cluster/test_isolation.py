@@ -24,6 +24,10 @@ ALLOWED = {
         "*",
         "Wiring.log Wiring.log_suppressed Wiring.happened EventLog ThrottledLog count.__next__",
     ),
+    "a write buffer of the trace: it sums repeats, and its methods return nothing": (
+        "*",
+        "ClientFailures",
+    ),
     "plug-in errors and actor crashes are telemetry like the log, and only reports read them": (
         "*",
         "PluginFailures ActorHealth",
