@@ -184,11 +184,12 @@ async def test_a_client_that_is_cut_from_two_nodes_goes_on_with_the_third(traces
         cluster.network.faults.clear()
         await trio.sleep(10)
         lines = traces.show("--story", "--node", "n3", "--actor", "front_door").splitlines()[2:]
-        assert sorted(line.partition("hears that ")[2] for line in lines) == [
-            "clients cannot reach n1 from client-1",
-            "clients cannot reach n2 from client-1",
-            "clients reach n1 again from client-1",
-            "clients reach n2 again from client-1",
+        assert sorted(line.partition("front_door")[2].strip() for line in lines) == [
+            "hears that clients cannot reach n1 from client-1",
+            "hears that clients cannot reach n2 from client-1",
+            "hears that clients reach n1 again from client-1",
+            "hears that clients reach n2 again from client-1",
+            f"sees calls fail: 1 (from client-1: {error})",
         ]
 
 
