@@ -72,11 +72,18 @@ async def test_founders_and_joiners_keep_replicas_on_different_hosts(founders):
 
 @pytest.mark.slow
 @virtual()
-async def test_founders_use_no_host_zones_with_an_earlier_release(monkeypatch):
-    monkeypatch.setattr(peers, "MembersUpdate", lambda members, **_: MembersUpdate(members))
+async def test_founders_announce_that_they_use_host_zones(monkeypatch):
+    """Without this flag, a founder of release 0.10.0 would bootstrap a different ring."""
+    sent = []
+
+    def recorded_update(*args, **kwargs):
+        sent.append(MembersUpdate(*args, **kwargs))
+        return sent[-1]
+
+    monkeypatch.setattr(peers, "MembersUpdate", recorded_update)
     async with empty_cluster() as cluster:
         share_hosts(cluster.network)
         for name in HOSTS:
             await start(cluster, name, bootstrap_expect=len(HOSTS))
         await cluster.serving()
-        assert {each.zone for each in (await ring_of(cluster, "n1")).members} == {""}
+    assert {each.uses_host_zones for each in sent} == {True}
