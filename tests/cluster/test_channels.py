@@ -21,6 +21,8 @@ from tests.redis.port.ports import ports, say
 
 SIX = (RingKeeper, Replicator, HintQueue, FailureDetector, AntiEntropy, Rebalancer)
 CALLS = 30
+REPLICATED_CALLS = 8 * CALLS
+"""The calls of one `load` that need the replicator. Ordered database 16 has its own log."""
 
 
 class Deliveries:
@@ -102,7 +104,8 @@ async def test_no_message_passes_the_channel_of_a_subsystem(monkeypatch):
         await load(cluster, connect)
         await cluster.ask("n1", "sync")
     assert not deliveries.past_channel
-    assert deliveries.by_channel[Replicator] > 100 * CALLS
+    # In each of the three loads, a typical call takes a request, a peer's copy and its reply.
+    assert deliveries.by_channel[Replicator] > 3 * 3 * REPLICATED_CALLS
     assert all(deliveries.by_channel[actor] > CALLS for actor in SIX), deliveries.by_channel
 
 
