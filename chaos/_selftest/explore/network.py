@@ -89,7 +89,8 @@ class Network:
     def drain(self) -> None:
         """Deliver frames until only held links and paused hosts have any."""
         queues, held, paused = self.queues, self.held, self.paused
-        for _ in range(DELIVERIES_MAX):
+        waiting = sum(map(len, queues.values()))  # a long hold leaves many, and each has a reply
+        for _ in range(DELIVERIES_MAX + 2 * waiting):
             free = [link for link in queues if held.get(link, 1) and link[1] not in paused]
             if not free:
                 return

@@ -54,9 +54,9 @@ def check_data(situation: Situation) -> Iterator[Finding]:
     """Run all checks of this module, the gravest first; at least one node must have answered."""
     nodes = situation.nodes
     yield check_ownership(situation)
-    yield _losses(situation)
     if situation.survey.databases is not None:
         yield check_ordered(situation, situation.survey.databases)
+    yield _losses(situation)  # a database that is affected is named first
     yield from _scripts(situation)
     yield _memory(situation)
     yield from _void(situation)

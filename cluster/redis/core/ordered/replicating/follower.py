@@ -76,7 +76,7 @@ class Follower:
         copy: the image that it is being sent.
         way: by which its requests go.
         direct_at: when the direct way is tried again, if that is another.
-        progress_at: when a large request to it has last made progress.
+        progress_at: when a large message to or from it has last made progress.
         is_imaging: whether an image is being made for it.
         is_transferring: whether the request under way is large.
     """

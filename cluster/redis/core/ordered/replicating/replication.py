@@ -368,10 +368,10 @@ class Replication:
 
     def on_progress(self, node: NodeId) -> None:
         """Keep waiting while a large message to an owner makes progress."""
-        follower = self.followers.get(node)
-        if follower and follower.is_transferring:
+        if follower := self.followers.get(node):
             follower.progress_at = self._scheduler.now
-            self._extend(0)
+            if follower.is_transferring:
+                self._extend(0)
 
     def on_status(self, node: NodeId, status: LogStatus, way: NodeId) -> None:
         """Take an owner's answer, and decide what to send it next."""
@@ -493,6 +493,8 @@ class Replication:
         else:
             pieces = follower.next_pieces(log, after, part_bytes) if after else []
             follower.is_transferring = sum([len(each.chunk) for each in pieces]) >= part_bytes // 8
+            if follower.is_transferring and now < follower.progress_at + STALLED_S:
+                follower.way = DIRECT  # its answers were only queued behind its own large message
             follower.number = self._number = self._number + 1
             follower.copy = None if after else follower.copy
             self._send_append(follower, after or log.last, pieces)
