@@ -26,7 +26,7 @@ RESUME: Final[Arguments] = {"action": "resume"}
 """`PAUSE` and `RESUME` are sent as signals to the process, not as messages."""
 
 
-class Node(Protocol):
+class RemoteNode(Protocol):
     """What a world needs of a real node; see `NodeProcess`. `pid` tells its boots apart."""
 
     @property
@@ -55,8 +55,8 @@ class OrderQueue:
         paused: whether the process is paused.
     """
 
-    process: Node
-    _send: Callable[[Node, Arguments], Awaitable[None]]
+    process: RemoteNode
+    _send: Callable[[RemoteNode, Arguments], Awaitable[None]]
     """Carries out an order that is a message; raises `ClusterError`."""
     paused: bool = False
     _working: bool = False

@@ -25,7 +25,7 @@ import trio
 from chaos.checkers.nodes.bounds import GaugeSample
 from chaos.errors import NotPossible
 from chaos.processes import watch
-from chaos.processes.orders import Arguments, Node, OrderQueue
+from chaos.processes.orders import Arguments, OrderQueue, RemoteNode
 from chaos.world import World
 from chaos.world.base import Stop
 from cluster.client import Cache, connect
@@ -62,7 +62,7 @@ COUNT: Final[Arguments] = {"action": "list"}
 
 
 @attrs.frozen(kw_only=True)
-class Access:
+class NodeAccess:
     """How clients and control requests reach the nodes; by default over TCP, without a token."""
 
     streams: StreamTransport | None = None
@@ -85,7 +85,7 @@ class RemoteWorld(World):
     slowness: ClassVar[float] = 12.0
 
     def __init__(
-        self, seed: int, nodes: Sequence[Node], nursery: trio.Nursery, access: Access
+        self, seed: int, nodes: Sequence[RemoteNode], nursery: trio.Nursery, access: NodeAccess
     ) -> None:
         """Take over nodes that were started with `--chaos`; see `WorldBase`."""
         self._access: Final = access
@@ -114,18 +114,18 @@ class RemoteWorld(World):
         self.spawn(self._keep_sampling)
 
     @abc.abstractmethod
-    def _processes(self) -> Sequence[Node]:
+    def _processes(self) -> Sequence[RemoteNode]:
         """Return all nodes that have an address."""
 
     @abc.abstractmethod
-    def _process(self, node: str) -> Node:
+    def _process(self, node: str) -> RemoteNode:
         """Return one of them."""
 
     def close(self) -> None:
         """End the run."""
         self.ended_s = self.now_s()
 
-    def _start_order_queue(self, process: Node) -> None:
+    def _start_order_queue(self, process: RemoteNode) -> None:
         queue = self._order_queues[process.id] = OrderQueue(process, self._order)
         self.spawn(queue.work)
 
@@ -250,7 +250,7 @@ class RemoteWorld(World):
                     found.append(node)
         return found
 
-    async def _order(self, process: Node, order: Arguments) -> None:
+    async def _order(self, process: RemoteNode, order: Arguments) -> None:
         """Send an order, and add the new hits that its answer reports to the tallies."""
         if order["action"] == "crash":
             await self._order_crash(process, order)
@@ -261,7 +261,7 @@ class RemoteWorld(World):
             self._counted[process.pid, fault_id] += new
             self._tallies[fault_id].frames += new
 
-    async def _order_crash(self, process: Node, order: Arguments) -> None:
+    async def _order_crash(self, process: RemoteNode, order: Arguments) -> None:
         """Crash an actor, and wait until the node has exited or confirms the crash.
 
         The crashed actor may be one that carries the answer, so the node's count decides.

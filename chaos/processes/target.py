@@ -20,8 +20,8 @@ from actors.calls import ClockCheck
 from actors.tracing import TraceLog, write_ring
 from chaos.errors import NotPossible
 from chaos.processes import watch
-from chaos.processes.orders import Arguments, Node
-from chaos.processes.remote import ANSWER_TIMEOUT_S, PERIOD_S, Access, RemoteWorld
+from chaos.processes.orders import Arguments, RemoteNode
+from chaos.processes.remote import ANSWER_TIMEOUT_S, PERIOD_S, NodeAccess, RemoteWorld
 from chaos.world.names import Names, Selection, select
 from cluster.client import connect
 from cluster.environment import RealEnvironment
@@ -66,7 +66,7 @@ class ExistingNode:
     running: bool = True
 
 
-async def find_nodes(targets: Sequence[str], access: Access) -> list[ExistingNode]:
+async def find_nodes(targets: Sequence[str], access: NodeAccess) -> list[ExistingNode]:
     """Return the owners and the running other members, as the first target that answers knows them.
 
     Raises:
@@ -84,7 +84,7 @@ async def find_nodes(targets: Sequence[str], access: Access) -> list[ExistingNod
     raise NotPossible(f"--target: {'; '.join(errors)}")
 
 
-async def _examined(name: str, address: str, access: Access) -> ExistingNode:
+async def _examined(name: str, address: str, access: NodeAccess) -> ExistingNode:
     async def ask(topic: str, **arguments: str) -> Any:
         try:
             return await access.ask(address, topic, arguments, ANSWER_TIMEOUT_S, name)
@@ -133,7 +133,7 @@ class TargetWorld(RemoteWorld):
     cancel_change = _refused("cancel_change", _RING)
 
     def __init__(
-        self, seed: int, nodes: Sequence[ExistingNode], access: Access, key_prefix: str,
+        self, seed: int, nodes: Sequence[ExistingNode], access: NodeAccess, key_prefix: str,
         nursery: trio.Nursery,
     ) -> None:  # fmt: skip
         """Take over nodes that `find_nodes` has returned."""
@@ -152,10 +152,10 @@ class TargetWorld(RemoteWorld):
             self.spawn(self._keep_renewing, node.id)
             self.spawn(self._keep_copying, node.id)
 
-    def _processes(self) -> Sequence[Node]:
+    def _processes(self) -> Sequence[RemoteNode]:
         return [*self._existing.values()]
 
-    def _process(self, node: str) -> Node:
+    def _process(self, node: str) -> RemoteNode:
         return self._existing[node]
 
     def select(self, names: Names) -> Selection:
@@ -176,7 +176,7 @@ class TargetWorld(RemoteWorld):
             _refused(f"crash_actor of {path}", _PROCESS)()
         super()._crash_actor(node, path)
 
-    async def _order(self, process: Node, order: Arguments) -> None:
+    async def _order(self, process: RemoteNode, order: Arguments) -> None:
         """Send an order as a lease, with the run's prefix in its id."""
         node, action = process.id, str(order["action"])
         kind = ENDINGS.get(action, action)

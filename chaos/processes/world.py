@@ -8,7 +8,7 @@ import trio
 
 from actors import InjectedCrash
 from chaos.processes.orders import PAUSE, RESUME
-from chaos.processes.remote import COUNT, Access, RemoteWorld
+from chaos.processes.remote import COUNT, NodeAccess, RemoteWorld
 from chaos.world.base import CRASHED
 from cluster.launch import LocalCluster, NodeProcess
 from cluster.plugins import StreamTransport
@@ -40,7 +40,7 @@ class ProcessWorld(RemoteWorld):
         self._trace_dir: Final = trace_dir
         self._lives: Final[dict[str, int]] = {}
         self._ended_on_purpose: Final[set[int]] = set()
-        super().__init__(seed, local.nodes, nursery, Access(streams=streams))
+        super().__init__(seed, local.nodes, nursery, NodeAccess(streams=streams))
         for process in local.nodes:
             self.spawn(self._watch, process)
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from chaos.history.result import Run
-from chaos.processes.remote import Access
+from chaos.processes.remote import NodeAccess
 from chaos.processes.target import TargetWorld, find_nodes
 from chaos.runner.on_processes import HORIZON_S, MakeWorld, RealStage
 from chaos.runner.program import program
@@ -51,7 +51,7 @@ class _TargetStage(RealStage):
     @asynccontextmanager
     async def _nodes_for(self, folder: Path) -> AsyncIterator[MakeWorld]:
         context = tls_context(self._target)
-        access = Access(
+        access = NodeAccess(
             streams=plugin_of(StreamTransport, "--transport", self._target.transport),
             trust=None if context is None else ClientTrust(context),
             token=self._target.token,

@@ -22,7 +22,7 @@ def _frozen(row: Mapping[str, Field]) -> Row:
 
 
 @attrs.frozen
-class Table:
+class StateTable:
     """The first `ROWS_MAX` of `total` rows."""
 
     rows: tuple[Row, ...]
@@ -35,13 +35,13 @@ class Table:
 
 
 @attrs.frozen
-class Snapshot:
+class StateSnapshot:
     """Single facts and tables, by name."""
 
     facts: Row = attrs.field(default=frozendict(), converter=_frozen)
-    tables: frozendict[str, Table] = frozendict()
+    tables: frozendict[str, StateTable] = frozendict()
 
     @classmethod
-    def of(cls, facts: Mapping[str, Field], **tables: Table) -> Self:
+    def of(cls, facts: Mapping[str, Field], **tables: StateTable) -> Self:
         """Copy the facts, and name the tables."""
         return cls(facts, frozendict(tables))

@@ -10,7 +10,7 @@ import pytest
 import cluster
 from cluster.core.evidence import Reason
 from cluster.core.failure_detector.probes import MemberProbe
-from cluster.core.snapshot import ROWS_MAX, Snapshot, Table
+from cluster.core.snapshot import ROWS_MAX, StateSnapshot, StateTable
 
 
 @pytest.mark.slow
@@ -56,7 +56,9 @@ def test_a_failed_probe_names_the_helpers_that_took_part(helpers, reached_by, is
 
 def test_a_snapshot_is_a_bounded_copy():
     facts = {"age_s": 1 / 3}
-    snapshot = Snapshot.of(facts, rounds=Table.of(({"n": n} for n in itertools.count()), 10**6))
+    snapshot = StateSnapshot.of(
+        facts, rounds=StateTable.of(({"n": n} for n in itertools.count()), 10**6)
+    )
     facts.clear()
     assert snapshot.facts == {"age_s": 0.333}
     assert (len(snapshot.tables["rounds"].rows), snapshot.tables["rounds"].total) == (

@@ -51,7 +51,7 @@ IS_OWN_FILE: Final = dict[str, bool]()
 
 
 @attrs.define
-class Execution:
+class RequestExecution:
     """When a server has executed a request. The points before and after the request share it.
 
     Attributes:
@@ -107,7 +107,7 @@ class Point:
     result: str = attrs.field(default="", eq=False)
     caller: int = attrs.field(default=0, eq=False)
     path: int = attrs.field(default=0, eq=False)
-    execution: Execution | None = attrs.field(default=None, eq=False)
+    execution: RequestExecution | None = attrs.field(default=None, eq=False)
 
 
 def is_users(frame: FrameType) -> bool:

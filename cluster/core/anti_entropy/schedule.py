@@ -41,7 +41,7 @@ from cluster.core.anti_entropy.comparison import COMPARED
 from cluster.core.backoff import ExponentialBackoff
 from cluster.core.evidence import Field
 from cluster.core.progress import STALL_S
-from cluster.core.snapshot import Snapshot, Table
+from cluster.core.snapshot import StateSnapshot, StateTable
 from cluster.core.types import BootId, NodeId
 
 SESSIONS_MAX: Final = 2
@@ -266,12 +266,14 @@ class RepairSchedule:
         """Return the longest time since the last comparison with any reachable peer, in seconds."""
         return max((now - peer.compared_at for peer in self._peers.values()), default=0.0)
 
-    def describe(self, now: float) -> Snapshot:
+    def describe(self, now: float) -> StateSnapshot:
         """Describe the next comparisons in order, after the unreachable peers that have marks."""
         nodes = sorted(self._peers, key=lambda node: self._peers[node].due_at)
         nodes = [*sorted(self._marks_of_unreachable), *nodes]
         facts = {"interval_s": self._interval_s, "write_burst": self.in_burst}
-        return Snapshot.of(facts, peers=Table.of((self._row(x, now) for x in nodes), len(nodes)))
+        return StateSnapshot.of(
+            facts, peers=StateTable.of((self._row(x, now) for x in nodes), len(nodes))
+        )
 
     def _row(self, node: NodeId, now: float) -> dict[str, Field]:
         peer = self._peers.get(node)

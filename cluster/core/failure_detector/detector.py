@@ -57,7 +57,7 @@ from cluster.core.messages.swim import (
     SwimMessage,
     precedence,
 )
-from cluster.core.snapshot import Snapshot, Table
+from cluster.core.snapshot import StateSnapshot, StateTable
 from cluster.core.types import BootId, NodeId
 
 SYNC_INTERVAL_S: Final = 30.0
@@ -146,7 +146,7 @@ class Swim:
         """Event counts since startup."""
         return self.members.counters
 
-    def describe(self, now: float) -> Snapshot:
+    def describe(self, now: float) -> StateSnapshot:
         """Describe the members, beginning with those that are not in touch."""
         own_now, health = self._clock.peek(now), self.members.health
         known = sorted(self.members.known.values(), key=lambda x: (x.in_touch, x.node_id))
@@ -157,7 +157,7 @@ class Swim:
             "redirects_clients": self._prober.degradation.holds_at(own_now),
         }
         rows = (self._prober.describe(each, own_now) for each in known)
-        return Snapshot.of(facts, members=Table.of(rows, len(known)))
+        return StateSnapshot.of(facts, members=StateTable.of(rows, len(known)))
 
     def health_evidence(self, now: float) -> Evidence:
         """Return the evidence for `is_degraded` in the last output."""

@@ -26,7 +26,7 @@ from cluster.core.hint_queue.store import HintBatch, HintLedger, HintLimits, Hin
 from cluster.core.messages.operations import FailureCode
 from cluster.core.progress import ResendTimer
 from cluster.core.ring.ring import RingView
-from cluster.core.snapshot import Snapshot, Table
+from cluster.core.snapshot import StateSnapshot, StateTable
 from cluster.core.types import VALUE_BYTES_MAX, NodeId, partition_of, partition_shift
 
 DELIVERY_S: Final = 2.0
@@ -449,12 +449,12 @@ class HintedHandoff:
             (pace.eta_s(self.count_of(node)) for node, pace in self._paces.items()), default=0.0
         )
 
-    def describe(self, now: float) -> Snapshot:
+    def describe(self, now: float) -> StateSnapshot:
         """Describe the hints for each peer and their replay, the oldest first."""
         oldest = sorted(self._store.oldest())
         rows = (self._row(node, now - since, now) for since, node, _ in oldest)
         facts = {"hints": self.count, "memory_bytes": self.size_bytes}
-        return Snapshot.of(facts, peers=Table.of(rows, len(oldest)))
+        return StateSnapshot.of(facts, peers=StateTable.of(rows, len(oldest)))
 
     def _row(self, node: NodeId, age_s: float, now: float) -> dict[str, Field]:
         pace, is_sending = self._paces.get(node), node in self._batches

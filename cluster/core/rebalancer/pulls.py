@@ -54,7 +54,7 @@ from cluster.core.rebalancer.remote_source import (
 )
 from cluster.core.rebalancer.wanted import REPORT_AGAIN_S, Pulled, WantedPartitions
 from cluster.core.ring.ring import RingView
-from cluster.core.snapshot import Snapshot, Table
+from cluster.core.snapshot import StateSnapshot, StateTable
 from cluster.core.types import VALUE_BYTES_MAX, BootId, NodeId, is_fence
 
 SOURCES_MAX: Final = 4
@@ -150,7 +150,7 @@ class Pulls:
         """The partitions that are not completely pulled yet."""
         return frozenset(self._wanted)
 
-    def describe(self, now: float) -> Snapshot:
+    def describe(self, now: float) -> StateSnapshot:
         """Describe what is left to pull, and each source that owns some of it."""
         owned = sorted(self._wanted.by_source().items())
         facts = {
@@ -167,7 +167,7 @@ class Pulls:
             }
             for node, partitions in owned
         )
-        return Snapshot.of(facts, sources=Table.of(rows, len(owned)))
+        return StateSnapshot.of(facts, sources=StateTable.of(rows, len(owned)))
 
     # ------------------------------------------------------------------ wanted partitions
 

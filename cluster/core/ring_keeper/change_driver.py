@@ -26,7 +26,7 @@ import attrs
 from cluster.core.ring.decisions import cancel, finish
 from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.ring.waiting import STALLED_S
-from cluster.core.snapshot import Table
+from cluster.core.snapshot import StateTable
 from cluster.core.types import BootId, NodeId
 
 AWAY_S: Final = 10.0
@@ -171,7 +171,7 @@ class ChangeDriver:
         needed.update(node for node, left in unsynced.items() if left)
         return tuple(sorted(node for node in needed if not self._is_reachable(node)))
 
-    def describe(self) -> Table:
+    def describe(self) -> StateTable:
         """Describe each current or target member, and its progress in the change."""
         nodes = sorted(each.id for each in self._ring.everyone()) if self._ring else []
         left = {node: count for node, count in self.unsynced().items() if count != NOT_REPORTED}
@@ -184,7 +184,7 @@ class ChangeDriver:
             }
             for node in nodes
         )
-        return Table.of(rows, len(nodes))
+        return StateTable.of(rows, len(nodes))
 
     def _is_reachable(self, node: NodeId) -> bool:
         known = self._peers.get(node)

@@ -33,7 +33,7 @@ from cluster.core.ring_keeper.founding import StartPlan
 from cluster.core.ring_keeper.ring_agreement import PeerVote, RingAgreement
 from cluster.core.ring_keeper.ring_consensus import RingConsensus
 from cluster.core.ring_keeper.ring_tracker import RingOutput, RingTracker
-from cluster.core.snapshot import Snapshot
+from cluster.core.snapshot import StateSnapshot
 from cluster.core.types import BootId, CoreError, NodeId
 
 AT_ONCE_MAX: Final = 2_000
@@ -107,7 +107,7 @@ class RingMachine:
         self._effects.clear()
         return effects
 
-    def describe(self) -> Snapshot:
+    def describe(self) -> StateSnapshot:
         """Describe the ring, the vote on the next one, and the change in progress."""
         view, change_driver = self.tracker.view, self.agreement.change_driver
         facts = {
@@ -116,7 +116,7 @@ class RingMachine:
             "driver": change_driver.driver(self._now()) or None,
             "conflicts_with": tuple(sorted(self.conflicts)),
         }
-        return Snapshot.of(facts | self.consensus.describe(), members=change_driver.describe())
+        return StateSnapshot.of(facts | self.consensus.describe(), members=change_driver.describe())
 
     # ------------------------------------------------------------------ startup
 

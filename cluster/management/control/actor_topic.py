@@ -3,7 +3,7 @@
 from typing import Any, Final
 
 from actors import ActorSystem, AskError, AskTimeout, NoSuchActor
-from cluster.core.snapshot import Snapshot
+from cluster.core.snapshot import StateSnapshot
 from cluster.errors import InvalidValue
 from cluster.gateway.arguments import Arguments
 from cluster.management.control.actor_health import STUCK_S, ActorHealth, tree_body
@@ -29,7 +29,7 @@ async def actor_topic(
         text = f"{system.name} has no actor {given.text('name')!r:.80}"
         raise InvalidValue(f"{text}; hypercache actors {system.name} lists them") from None
     name = cell.ref.path.removeprefix(f"/{system.name}/")
-    snapshot, unanswered = Snapshot(), ""
+    snapshot, unanswered = StateSnapshot(), ""
     if name in SUBSYSTEMS and not health.is_stuck(name):
         try:
             snapshot = await cell.ref.ask(Describe(), timeout_s=timeout_s * WAIT_SHARE)

@@ -20,7 +20,7 @@ from cluster.errors import InvalidValue
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.topics import Topic
 from cluster.management.active_faults import NOTE, ActiveFault, ActiveFaults
-from cluster.management.control.lag_injector import LAG_INJECTOR, LAG_MS_MAX, Expire, Lag
+from cluster.management.control.lag_injector import LAG_INJECTOR, LAG_MS_MAX, ExpireFaults, Lag
 from cluster.management.control.story_problems import record_fault
 from cluster.net.addresses import parse_address
 from cluster.net.simulation.fault_rules import (
@@ -156,7 +156,7 @@ class FaultsTopic:
             self._active.add(fault_id, fault)
         except ValueError as error:
             raise InvalidValue(f"{given.topic}: {error}") from None
-        self._system.ref(LAG_INJECTOR).tell_control(Expire())
+        self._system.ref(LAG_INJECTOR).tell_control(ExpireFaults())
         record_fault(self._system.trace, fault.text, 0.0, is_active=True)
 
     def _record_end(self, fault: ActiveFault) -> None:
@@ -203,7 +203,7 @@ class FaultsTopic:
     async def _renew(self, given: Arguments, _: float) -> Any:
         """Let the faults whose id begins with `prefix` end `for_s` seconds from now."""
         self._active.renew(renewed := self._with_prefix(given), self._until(given))
-        self._system.ref(LAG_INJECTOR).tell_control(Expire())
+        self._system.ref(LAG_INJECTOR).tell_control(ExpireFaults())
         return {"renewed": renewed}
 
     async def _list(self, _given: Arguments, _: float) -> Any:

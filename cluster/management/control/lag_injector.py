@@ -31,7 +31,7 @@ class Lag:
 
 
 @attrs.frozen
-class Expire:
+class ExpireFaults:
     """Asks to end the faults whose time is up, and to set the timer for the others."""
 
 
@@ -50,7 +50,7 @@ class _Learned:
     """The names were updated, as far as possible."""
 
 
-LagMessage: TypeAlias = Lag | Expire | _Again | _Learn | _Learned
+LagMessage: TypeAlias = Lag | ExpireFaults | _Again | _Learn | _Learned
 _Context: TypeAlias = Context[LagMessage]
 
 
@@ -61,7 +61,7 @@ class LagInjector(Behaviour[LagMessage]):
         """Creates the actor; `learn` updates the known names, and may fail without harm."""
         self._learn: Final = learn
         self._faults: Final = faults
-        self._expiry_timer: Final = Timer(Expire())
+        self._expiry_timer: Final = Timer(ExpireFaults())
         self._learn_timer: Final = Timer(_Learn())
         self._block_timer: Final = Timer(_Again())
         self._lag_s = 0.0
@@ -77,7 +77,7 @@ class LagInjector(Behaviour[LagMessage]):
             case Lag():
                 self._lag_s = message.lag_s
                 self._block_timer.set(ctx, None)
-            case Expire():
+            case ExpireFaults():
                 self._expiry_timer.fired()
                 self._expiry_timer.set(ctx, self._faults.expire(ctx.now()))
             case _Again():

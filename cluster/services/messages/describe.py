@@ -3,9 +3,9 @@
 import attrs
 
 from actors import Request
-from cluster.core.snapshot import Snapshot
+from cluster.core.snapshot import StateSnapshot
 
 
 @attrs.frozen
-class Describe(Request[Snapshot]):
+class Describe(Request[StateSnapshot]):
     """Asks an actor for a snapshot of its core."""

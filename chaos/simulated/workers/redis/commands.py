@@ -10,7 +10,7 @@ from typing import Any, Final
 import attrs
 
 from chaos.simulated.workers.descriptions import key_text, redis_text
-from chaos.simulated.workers.points import AFTER_REQUEST, SUBJECTS_MAX, Execution, Point
+from chaos.simulated.workers.points import AFTER_REQUEST, SUBJECTS_MAX, Point, RequestExecution
 from cluster.redis.core.commands.answers import Problem, Push, encoded
 from cluster.redis.core.commands.table import COMMANDS, Trait, plan_of
 from cluster.redis.core.redis_errors import is_error_of_redis
@@ -96,7 +96,7 @@ class SentCommand:
         is_setup = self.name != "client" or b"".join(words[1:2]).lower() in _CLIENT_SETUP
         self.is_handshake: Final = Trait.GREETS in self.traits and is_setup
         self.sent_s = 0.0
-        self.execution: Final = Execution()
+        self.execution: Final = RequestExecution()
         self.is_queued = self.is_lost = False
         self.silence_s: float | None = None
         self.result = self.error = self.mistake = ""

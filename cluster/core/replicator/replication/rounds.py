@@ -38,7 +38,7 @@ from cluster.core.replicator.own_replicas import OwnReplicas
 from cluster.core.replicator.replication.follow_ups import Agenda, PartDone, ReplicationFollowUp
 from cluster.core.replicator.replication.quorum import RequestRound, Round
 from cluster.core.replicator.replication.resend_timeouts import ResendTimeouts
-from cluster.core.snapshot import Table
+from cluster.core.snapshot import StateTable
 from cluster.core.storage.clock import HybridClock, highest_reading
 from cluster.core.storage.record import check_many
 from cluster.core.types import BootId, CoreError, NodeId
@@ -164,7 +164,7 @@ class Rounds:
         """Return the open rounds, and those waiting to be restarted after a ring change."""
         return [*self._open.values(), *self._outdated.values()]
 
-    def describe(self) -> Table:
+    def describe(self) -> StateTable:
         """Describe the open rounds, oldest first."""
         now = self._time.now
         rows: Iterable[dict[str, Field]] = (
@@ -179,7 +179,7 @@ class Rounds:
             }
             for each in self._open.values()
         )
-        return Table.of(rows, len(self._open))
+        return StateTable.of(rows, len(self._open))
 
     def open(self, round_: Round) -> None:
         """Start accepting answers to a round, and schedule its first resend."""

@@ -104,7 +104,7 @@ from cluster.core.replicator.requests.fills import write_absent
 from cluster.core.replicator.requests.invariants import check_invariants
 from cluster.core.replicator.requests.reply_cache import ReplyCache, SessionReplies
 from cluster.core.ring.ring import RingView
-from cluster.core.snapshot import Snapshot
+from cluster.core.snapshot import StateSnapshot
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import (
     HybridClock,
@@ -827,7 +827,7 @@ class Coordinator:
         """Assert the invariants that hold after each batch's `flush`; see `invariants`."""
         check_invariants(self._parts, self._begun)
 
-    def describe(self) -> Snapshot:
+    def describe(self) -> StateSnapshot:
         """Describe the requests and rounds in progress."""
         facts = {
             "records": len(self.replicas.table),
@@ -836,7 +836,7 @@ class Coordinator:
             "waiting_for_memory": len(self._parts.backlog.waiting),
             "has_quorum": self.serving,
         }
-        return Snapshot.of(facts, rounds=self._rounds.describe())
+        return StateSnapshot.of(facts, rounds=self._rounds.describe())
 
     @property
     def is_clock_sure(self) -> bool:
