@@ -20,7 +20,7 @@ that does not fit them is refused, since it looks the same as one with a missing
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from inspect import Parameter, unwrap
-from itertools import product
+from itertools import combinations, product
 from typing import Any, Final
 
 from cluster.client.caching.keys.definitions import digest
@@ -48,6 +48,8 @@ FLAGS_MAX: Final = 3
 """Of the arguments equal to 0 or 1, the first `FLAGS_MAX` may be booleans in a call without a
 group. Each doubles the number of keys that `invalidate` deletes.
 """
+NEWER_DEFAULTS_MAX: Final = 3
+"""The maximum number of `_newer_defaults`. Each doubles the groups that `invalidate` deletes."""
 
 _FLAGS: Final = {"0": ("0", "False"), "1": ("1", "True")}
 _UNMATCHED: Final = ["*"]
@@ -85,6 +87,9 @@ class CallKeys:
         is_opaque = self._wrapper is not None or hidden_functions_of(unwrap(inner))
         self._defaults = _texts_of_defaults(inner) if is_opaque else None
         """The defaults' canonical texts, or None if arguments can be mapped to parameters."""
+        self._newer_defaults = _newer_defaults(inner) if is_opaque else []
+        if self._defaults:
+            self._defaults.difference_update(self._newer_defaults)
         behind = signature_behind(inner, self._wrapper) if is_opaque else shown
         self._behind = None if behind is None else without(behind, ignore)
         self._remaining_values: dict[int, tuple[Any, ...]] = {}
@@ -146,7 +151,15 @@ class CallKeys:
             keys += [group_key(name, texts), *self._ungrouped_keys(name, texts)]
             if self._defaults is not None:
                 keys.append(group_key(name, _UNMATCHED))
+                keys += [group_key(name, each) for each in self._with_newer_defaults(texts)]
         return keys
+
+    def _with_newer_defaults(self, texts: list[str]) -> Iterator[list[str]]:
+        """Yield the texts of a call for each choice of the newer defaults that it spells out."""
+        others = set(texts).difference(self._newer_defaults)
+        for count in range(len(self._newer_defaults) + 1):
+            for spelled_out in combinations(self._newer_defaults, count):
+                yield sorted(others.union(spelled_out))
 
     def _mismatch(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
         """Return why a call does not fit the parameters behind a decorator, or "" if it may."""
@@ -308,15 +321,28 @@ def _unquoted_text(value: Any) -> str:
     return canonical_text(value).strip("'")
 
 
-def _texts_of_defaults(function: Any) -> set[str]:
+def _texts_of_defaults(
+    function: Any, describe: Callable[[Any], str] = _text_of_default
+) -> set[str]:
     """Return the canonical texts of all defaults of a function and its decorators."""
     texts = set()
     for layer in functions_inside(function):
         for parameter in signature_of(layer, follow_wrapped=False).parameters.values():
             with suppress(InvalidKey, RecursionError):  # no cached call can pass such a default
-                _text_of_default(parameter.default)
+                describe(parameter.default)
                 texts.add(_unquoted_text(parameter.default))
     return texts
+
+
+def _newer_defaults(function: Any) -> list[str]:
+    """Return the canonical texts of the defaults that release 0.10.0 could not describe.
+
+    They stay in group keys, because that release keeps an equal argument there: `{}`, for example,
+    if the default is `frozendict()`.
+    """
+    with Details(refuses_newer_types=True):
+        older = _texts_of_defaults(function, text_of)
+    return sorted(_texts_of_defaults(function) - older)[:NEWER_DEFAULTS_MAX]
 
 
 def _text_of_spelling(named: int, spelled_out: Sequence[str]) -> str:

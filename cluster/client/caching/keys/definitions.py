@@ -128,7 +128,9 @@ def _parts_of(value: Any) -> Iterable[Any]:
     kind: Any = type(value)
     if kind in (list, tuple, set, frozenset):
         return list(value)
-    if kind in (dict, frozendict, MappingProxyType):
+    # A `frozendict`, which every dataclass field holds, is described by its pickled form instead.
+    # Listing it here would change stored keys.
+    if kind in (dict, MappingProxyType):
         return list(value.items())
     if only_caches(value):
         return [value.__wrapped__]

@@ -99,9 +99,14 @@ class Details:
         memos: each object's filled `cached_property` values, which may have been assigned, and the
             attributes that a closure reads from a function or logger.
         scripts: the paths of the scripts that define the classes.
+        refuses_newer_types: whether the types that had no text in release 0.10.0 raise
+            `InvalidKey`. Callers use this to keep the keys that it built without those texts.
     """
 
-    __slots__ = ("_token", "memos", "scripts")
+    __slots__ = ("_token", "memos", "refuses_newer_types", "scripts")
+
+    def __init__(self, *, refuses_newer_types: bool = False) -> None:
+        self.refuses_newer_types = refuses_newer_types
 
     def __enter__(self) -> Self:
         self.memos: list[dict[str, Any]] = []
@@ -136,8 +141,10 @@ def text_of(value: Any) -> str:
     if kind in _CONTAINERS:  # checked early, as they may be large and nested
         return _text_of_items(value, kind)
     if kind in _PARTS:
+        _check_newer_type(kind)
         return f"{kind.__name__}{{{', '.join(map(text_of, _PARTS[kind](value)))}}}"
     if kind is sentinel:
+        _check_newer_type(kind)
         return _text_of_sentinel(value)
     if issubclass(kind, enum.Enum):
         return _text_of_member(value)
@@ -182,6 +189,11 @@ def check_state_is_visible(kind: type) -> None:
         raise _no_text(kind)
 
 
+def _check_newer_type(kind: type) -> None:
+    if (details := _details.get()) and details.refuses_newer_types:
+        raise _no_text(kind)
+
+
 def _no_text(kind: type) -> InvalidKey:
     return InvalidKey(f"of type {kind.__name__} cannot be part of a key")
 
@@ -203,6 +215,8 @@ def _text_of_plain(value: Any, base: Any) -> str:
 
 def _text_of_items(value: Any, base: Any) -> str:
     """Return a value's text, treating it as the built-in container type `base`."""
+    if base is frozendict:
+        _check_newer_type(base)
     if base is dict or base is frozendict:
         # An `OrderedDict` stores its order separately from the underlying dict.
         pairs = OrderedDict.items(value) if isinstance(value, OrderedDict) else base.items(value)

@@ -8,6 +8,7 @@ processes.
 
 import inspect
 from collections.abc import Callable
+from contextlib import suppress
 from types import BuiltinMethodType, ModuleType
 from typing import Any
 
@@ -88,8 +89,7 @@ class FunctionIdentity:
 
     def _find_suffix(self) -> None:
         try:
-            with Details() as details:
-                code_suffix = _suffix_of(self._function)
+            code_suffix, details = _suffix_and_details(self._function)
             if self._script:
                 details.scripts.add(self._script)
             self._suffix = code_suffix + details.script_suffix() + details.memo_suffix()
@@ -109,6 +109,14 @@ def _has_global_name(function: Any) -> bool:
     if isinstance(function, BuiltinMethodType) or not hasattr(function, "__qualname__"):
         return False
     return not is_local_name(function.__qualname__)
+
+
+def _suffix_and_details(function: Any) -> tuple[str, Details]:
+    """Prefer the suffix of release 0.10.0, which fingerprints a decorator that holds a `range`."""
+    with suppress(InvalidKey), Details(refuses_newer_types=True) as details:
+        return _suffix_of(function), details
+    with Details() as details:
+        return _suffix_of(function), details
 
 
 def _suffix_of(function: Any) -> str:

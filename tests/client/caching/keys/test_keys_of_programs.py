@@ -1,5 +1,7 @@
 """Different calls never share a key, and one call has one key, however its program is started."""
 
+import functools
+import itertools
 import json
 import os
 import subprocess
@@ -8,6 +10,7 @@ from collections import defaultdict
 
 import pytest
 
+from cluster.client.caching.keys.call_keys import CallKeys
 from tests.client.caching.keys.made_programs import program_of
 from tests.process.cluster.test_rolling_upgrade import LAST_RELEASE, ROOT, lay_out
 
@@ -81,6 +84,50 @@ def test_all_keys_of_an_imported_module_stay_as_in_the_last_release(tmp_path):
     kept = [at for at, (key, _) in enumerate(earlier) if key]
     assert len(kept) > len(calls) / 2
     assert [calls[at] for at in kept if earlier[at] != present[at]] == []
+
+
+WITH_NEWER_TYPES = """
+import functools, json
+from cluster.client.caching.keys.call_keys import CallKeys
+
+def holding(held):
+    def report(user, options=frozendict(), data=bytearray(b"a"), scale=2 + 0j): ...
+    @functools.wraps(report)
+    def wrapper(*args, **kwargs):
+        return held, report(*map(str, args), **kwargs)
+    return CallKeys(wrapper)
+
+def main():
+    held = [1, range(3), 1j, frozendict(a=1), bytearray(1), slice(2), ..., [range(3)]]
+    calls = [(7, {}, b"a", 2), (7, {"a": 1}, b"b", 2), (7, {"a": 1}, b"b", 3)]
+    print(json.dumps([
+        (keys.keys_to_load(*call), keys.keys_to_delete(*call))
+        for keys in map(holding, held) for call in calls
+    ]))
+"""
+
+
+def test_newer_types_in_decorators_and_defaults_change_no_key_of_the_last_release(tmp_path):
+    lay_out(tmp_path, LAST_RELEASE)
+    (tmp_path / "reports.py").write_text(WITH_NEWER_TYPES)
+    words = ["-c", "import reports; reports.main()"]
+    earlier, present = observe(tmp_path, words, tmp_path / "earlier"), observe(tmp_path, words)
+    for (loaded, deleted), (now_loaded, now_deleted) in zip(earlier, present, strict=True):
+        assert now_loaded == loaded
+        assert set(now_deleted) >= set(deleted)
+
+
+def test_a_default_of_a_newer_type_is_invalidated_however_it_is_spelled():
+    def report(user, options=frozendict(), scale=2 + 0j): ...
+
+    @functools.wraps(report)
+    def wrapper(*args, **kwargs):
+        return report(*map(str, args), **kwargs)
+
+    keys = CallKeys(wrapper)
+    calls = [(7,), (7, {}), (7, frozendict()), (7, {}, 2)]
+    for loaded, deleted in itertools.product(calls, repeat=2):
+        assert keys.keys_to_load(*loaded)[1] in keys.keys_to_delete(*deleted)
 
 
 def test_programs_without_a_name_have_keys_of_their_own(tmp_path):
