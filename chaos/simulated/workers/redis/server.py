@@ -108,7 +108,7 @@ class RedisServer:
         return f"{client}:{next(self._ports)}"
 
     def moment(self) -> tuple[float, int]:
-        """Return the fields of an `Execution` that happens now."""
+        """Return the fields of a `RequestExecution` that happens now."""
         return self.simulation.cluster.clock.current_time(), next(self._events)
 
     def accept(self, host: str, end: ServerEnd, on_open: Callable[[], None]) -> None:
