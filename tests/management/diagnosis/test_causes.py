@@ -87,7 +87,7 @@ def test_lost_data_is_never_folded():
     asked.statuses[1].body["loss"] = {"partitions": 5, "from_ms": 0, "until_ms": 960_000}
     rows = [{"database": 0, "error": "lost", "is_damaged": True}]
     asked = attrs.evolve(asked, databases=Answer(NODES[0], {"databases": rows}))
-    assert list(groups(asked)) == ["no writes were lost", "ordered databases", CPU]
+    assert list(groups(asked)) == ["ordered databases", "no writes were lost", CPU]
 
 
 @pytest.mark.parametrize(("target", "is_folded"), [("n3:1", True), ("typo:1", False)])
