@@ -35,7 +35,7 @@ class Medium:
         """Whether the process dies at a failure, before it can clean up."""
         self.is_dead = False
         self._bytes, self._dirty, self._names, self._clean_names = {}, {}, {}, {}
-        self._opened = []
+        self._opened = {}
         self._write, self._pwrite = os.write, os.pwrite
         monkeypatch.setattr(os, "pwrite", self.write_synced)
         monkeypatch.setattr(os, "write", self.write)
@@ -51,7 +51,9 @@ class Medium:
 
     def _list(self):
         # Open files keep their inode numbers from being used again.
-        self._opened += [os.open(each, os.O_RDONLY) for each in self.path.glob("[jo]*")]
+        for each in self.path.glob("[jo]*"):
+            if (inode := each.stat().st_ino) not in self._opened:
+                self._opened[inode] = os.open(each, os.O_RDONLY)
         return {each.name: each.stat().st_ino for each in self.path.glob("*-" + "[0-9]" * 10)}
 
     def write(self, descriptor, data):
@@ -91,7 +93,9 @@ class Medium:
         for name, inode in self._names.items():
             if inode is not None:
                 (self.path / name).write_bytes(self._bytes.get(inode, b""))
-        for each in self._opened:
+
+    def close(self):
+        for each in self._opened.values():
             os.close(each)
 
 
@@ -100,7 +104,9 @@ class BlockingAppender(FileAppender):
 
     def begin(self, append):
         super().begin(append)
-        select.select([self._ends], [], [])
+        ends = select.poll()
+        ends.register(self._ends, select.POLLIN)
+        ends.poll()
 
 
 class LastingDirectory(Directory):
@@ -158,10 +164,8 @@ async def run_lives(medium, directory):
 async def test_acknowledged_writes_survive_any_failed_sync(tmp_path, monkeypatch, failing, kills):
     directory, medium = LastingDirectory(str(tmp_path)), Medium(tmp_path, monkeypatch)
     medium.failing, medium.kills = {failing}, kills
-    try:
+    with closing(directory), closing(medium):
         await run_lives(medium, directory)
-    finally:
-        directory.close()
     assert medium.syncs > failing
 
 
@@ -174,8 +178,8 @@ async def test_reported_log_entries_survive_any_failed_sync(tmp_path, kills):
         with (
             closing(LastingDirectory(str(path))) as directory,
             pytest.MonkeyPatch.context() as patch,
+            closing(Medium(path, patch)) as medium,
         ):
-            medium = Medium(path, patch)
             medium.failing, medium.kills = {failing}, kills
             states = [logs.EMPTY]
             for _ in range(4):
