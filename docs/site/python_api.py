@@ -15,36 +15,32 @@ import textwrap
 from collections import Counter
 from collections.abc import Container, Iterable, Iterator
 from itertools import pairwise
+from pathlib import Path
 from typing import Any
 
 import attrs
 
 from docs.site.internal_members import INTERNAL_MEMBERS
+from docs.site.main_members import FAULTS, MAIN_CLASSES, MAIN_METHODS, MAIN_NAMES
 
+ROOT = Path(__file__).parents[2]
 FIELD = re.compile(r"^    (\*{0,2}[\w, ]+): (.*(?:\n {8}.*)*)", re.MULTILINE)
 SECTION = re.compile(r"(Args|Attributes|Raises|Returns|Yields):\n(.*)", re.DOTALL)
 SIGNATURE_WIDTH = 90
 COMMON_USES = 3
 """A parameter or exception is described only once if this many methods share it."""
-MAIN_CLASSES = {"Cache", "CachedFunction", "RateLimit"}
-"""Each of their methods has a section. The methods of other classes form a list."""
-MAIN_METHODS = {
-    "World": (
-        *("run_workers", "run_worker", "start_worker", "at_worker_exit", "cache", "random_faults"),
-        *("allow_real", "pause", "resume", "crash", "restart", "isolate", "cut", "drop", "delay"),
-        *("heal", "fail_over", "evict", "fill_memory", "sleep", "now_s"),
-    )
+CREATED_BY_THE_RUNTIME = {
+    "Context",
+    "DeadLetters",
+    "FakeRef",
+    "FakeReply",
+    "Ref",
+    "Reply",
+    "TimerHandle",
 }
-"""The methods that most users need, which come before the other methods of their class."""
-FAULTS = {
-    "World": (
-        *("blackhole", "bridge", "clog", "corrupt", "duplicate", "partition", "reorder"),
-        *("slow_link", "busy_nodes", "lag", "limit_cpu", "stop_node", "crash_actor"),
-        *("fill_mailbox", "freeze_actor", "slow_actor", "clone", "full_disk", "hang_disk"),
-        *("lose_disk", "slow_disk"),
-    )
-}
-"""The methods that docs/chaos/faults.md describes, so that their signatures are enough."""
+"""Classes of `actors` whose constructors are private."""
+TYPED_MODULES = ("cluster.client", "cluster.core", "cluster.errors", "cluster.plugins")
+"""The signatures of their methods show the types of parameters."""
 SHARED_MIN = 2
 """A list of shared parameters is not worth having if it is shorter."""
 DESCRIBED_UNDER = {"ThreadCluster": "chaos.world:World"}
@@ -209,22 +205,42 @@ def _internal_members(kind: type) -> set[str]:
     return {member for name in bases for member in INTERNAL_MEMBERS[name]}
 
 
+def _has_own_init(kind: type) -> bool:
+    return hasattr(kind, "_fields") or _is_ours(getattr(kind.__init__, "__module__", ""))
+
+
 def _class(name: str, kind: type, only: list[str], *, has_init: bool) -> Iterator[str]:
-    bases = _our_classes(kind)
     if issubclass(kind, BaseException):
-        bases = [kind]
-        yield f"Extends {' and '.join(f'`{each.__name__}`' for each in kind.__bases__)}."
-    elif has_init and (
-        hasattr(kind, "_fields") or _is_ours(getattr(kind.__init__, "__module__", ""))
-    ):
+        yield f"Extends {_base_names(kind)}."
+    elif has_init and _has_own_init(kind):
         yield _signature(name, kind)
     yield from _paragraphs(inspect.cleandoc(kind.__doc__ or ""))
     if has_init and (init := vars(kind).get("__init__")) and _source(init):
         yield from _paragraphs(inspect.cleandoc(init.__doc__ or ""))
-    yield from _members(name, kind, bases, only)
+    notes, methods = _members(kind, only)
+    for member, note in notes.items():
+        yield f"* `{name}.{member}`: {markdown(note)}".removesuffix(": ")
+    if name in DESCRIBED_UNDER:
+        other = pkgutil.resolve_name(DESCRIBED_UNDER[name])
+        shared = [each for each in methods if getattr(other, each, None) is methods[each]]
+        link = f"[`{other.__name__}`](#{other.__name__.lower()})"
+        yield f"These methods are the same as those of {link}: {_code_list(shared)}."
+        methods = {each: methods[each] for each in methods if each not in shared}
+    main = {each: methods.pop(each) for each in MAIN_METHODS.get(name, [*methods])}
+    yield from _methods(name, main, is_typed=kind.__module__.startswith(TYPED_MODULES))
+    yield from _other_methods(name, methods)
 
 
-def _members(name: str, kind: type, bases: list[type], only: list[str]) -> Iterator[str]:
+def _base_names(kind: type) -> str:
+    return " and ".join(f"`{each.__name__}`" for each in kind.__bases__)
+
+
+def _code_list(texts: Iterable[str]) -> str:
+    return ", ".join(f"`{each}`" for each in texts)
+
+
+def _members(kind: type, only: list[str]) -> tuple[dict[str, str], dict[str, Any]]:
+    """Return the attributes' docstrings and the methods, except those in the class's docstring."""
     hidden = _internal_members(kind) | dict(documented(kind)).keys()
 
     def is_shown(member: str) -> bool:
@@ -232,30 +248,23 @@ def _members(name: str, kind: type, bases: list[type], only: list[str]) -> Itera
 
     notes = dict.fromkeys(getattr(kind, "__members__", ()), "")
     members: dict[str, Any] = {}
-    for base in reversed(bases):
+    for base in [kind] if issubclass(kind, BaseException) else reversed(_our_classes(kind)):
         notes |= notes_of(base)
         members |= vars(base)
     for member, found in members.items():
         if isinstance(found, property | functools.cached_property):
             notes[member] = inspect.getdoc(found) or ""
-    for member in filter(is_shown, notes):
-        yield f"* `{name}.{member}`: {markdown(notes[member])}".removesuffix(": ")
     methods = {}
     for member in sorted(filter(is_shown, members.keys() - notes.keys())):
         found = getattr(kind, member)
         if inspect.isfunction(found := getattr(found, "__func__", found)):
             methods[member] = found
-    if name in DESCRIBED_UNDER:
-        other = pkgutil.resolve_name(DESCRIBED_UNDER[name])
-        shared = [each for each in methods if getattr(other, each, None) is methods[each]]
-        link = f"[`{other.__name__}`](#{other.__name__.lower()})"
-        yield f"These methods are the same as those of {link}: `{'`, `'.join(shared)}`."
-        methods = {each: methods[each] for each in methods if each not in shared}
-    yield from _methods(name, methods)
+    return {member: notes[member] for member in filter(is_shown, notes)}, methods
 
 
-def _methods(owner: str, methods: dict[str, Any]) -> Iterator[str]:
-    types = common(pair for each in methods.values() for pair in _parameter_types(each).items())
+def _methods(owner: str, methods: dict[str, Any], *, is_typed: bool) -> Iterator[str]:
+    typed = methods.values() if is_typed else ()
+    types = common(pair for each in typed for pair in _parameter_types(each).items())
     texts = common(pair for each in methods.values() for pair in documented(each))
     if len(types | texts) < SHARED_MIN:
         types, texts = {}, {}
@@ -269,23 +278,29 @@ def _methods(owner: str, methods: dict[str, Any]) -> Iterator[str]:
             yield from (f"#### `{owner}.{name}`", _signature(name, method, types.items()))
             yield from _paragraphs(inspect.getdoc(method), texts.items())
         return
-    main, faults = MAIN_METHODS.get(owner, ()), FAULTS.get(owner, ())
-    items = {
-        name: _list_item(f"{owner}.{name}", method, types.items(), texts.items())
-        for name, method in methods.items()
-    }
-    if items:
+    if methods:
         yield "Methods:"
-    if main:
-        yield from (items.pop(name) for name in main)
-        yield f"### Advanced methods of `{owner}`"
-        yield "These mainly test the cluster itself."
-    yield from (item for name, item in items.items() if name not in faults)
+    for name, method in methods.items():
+        omitted = types if is_typed else _parameter_types(method)
+        yield _list_item(f"{owner}.{name}", method, omitted.items(), texts.items())
+
+
+def _untyped_signature(name: str, thing: Any) -> str:
+    head, parts, _ = _signature_parts(name, thing, _parameter_types(thing).items())
+    return f"{head}({', '.join(parts)})"
+
+
+def _other_methods(owner: str, methods: dict[str, Any]) -> Iterator[str]:
+    """Describe rarely used methods by the first line of their docstrings."""
+    faults = {name: methods.pop(name) for name in FAULTS.get(owner, ())}
     if faults:
         yield "[Faults](../chaos/faults.md) describes these:"
-    for name in faults:
-        head, parts, result = _signature_parts(f"{owner}.{name}", methods[name], types.items())
-        yield f"* `{head}({', '.join(parts)}){result}`"
+        yield from (f"* `{_untyped_signature(f'{owner}.{name}', faults[name])}`" for name in faults)
+    if methods:
+        yield "Other methods, whose details `help()` shows:"
+    for name, method in methods.items():
+        summary = inspect.getdoc(method).partition("\n\n")[0]
+        yield f"* `{_untyped_signature(f'{owner}.{name}', method)}`: {markdown(summary)}"
 
 
 def _list_item(
@@ -323,6 +338,28 @@ def _constant(name: str, value: Any) -> Iterator[str]:
     raise LookupError(f"no module defines {name}")
 
 
+def _one_line(name: str, thing: Any, *, has_init: bool) -> str:
+    """Describe a rarely used name by its summary and its members' names, and link to its source."""
+    if not inspect.isclass(thing) and not inspect.isroutine(thing):
+        return f"* `{name}`: {' '.join(_constant(name, thing))}"
+    title, base, members = name, "", []
+    summary = inspect.cleandoc(thing.__doc__).partition("\n\n")[0]
+    if inspect.isroutine(thing):
+        title = _untyped_signature(name, thing)
+    else:
+        notes, methods = _members(thing, [])
+        attributes = (name for name, _ in documented(thing) if name.islower())
+        members = [*attributes, *notes, *(f"{each}()" for each in methods)]
+        if issubclass(thing, BaseException):
+            base, summary = f" ({_base_names(thing)})", thing.__doc__
+        elif has_init and _has_own_init(thing):
+            title = _untyped_signature(name, thing)
+            members = [each for each in members if each not in inspect.signature(thing).parameters]
+    path = Path(inspect.getfile(inspect.unwrap(thing))).relative_to(ROOT).as_posix()
+    line = f"* [`{title}`](../../{path}){base}: {markdown(summary)}"
+    return f"{line} Members: {_code_list(members)}." if members else line
+
+
 def variant(name: str, original_name: str) -> Iterator[str]:
     """Describe a function, without the details that it shares with another one."""
     function, original = map(pkgutil.resolve_name, (name, original_name))
@@ -338,14 +375,23 @@ def python(module_name: str, *names: str) -> Iterator[str]:
     `--no-init` omits constructors, for classes that users do not instantiate themselves.
     """
     module = importlib.import_module(module_name)
-    wanted = [each for each in names if each[0] != "-"]
-    for each in wanted or [each for each in module.__all__ if f"-{each}" not in names]:
-        name, *members = re.split("[:,]", each)
-        found = getattr(module, name)
+    wanted = [re.split("[:,]", each) for each in names if each[0] != "-"]
+    wanted = wanted or [[each] for each in module.__all__ if f"-{each}" not in names]
+    members = {name: only for name, *only in wanted}
+
+    def has_init(name: str) -> bool:
+        return "--no-init" not in names and name not in CREATED_BY_THE_RUNTIME
+
+    for name in MAIN_NAMES.get(module_name, [*members]):
+        found, only = getattr(module, name), members.pop(name)
         yield f"### `{name}`"
         if inspect.isclass(found):
-            yield from _class(name, found, members, has_init="--no-init" not in names)
+            yield from _class(name, found, only, has_init=has_init(name))
         elif inspect.isroutine(found):
             yield from (_signature(name, found), *_paragraphs(inspect.getdoc(found)))
         else:
             yield from _constant(name, found)
+    if members:
+        yield f"### Other names in `{module_name}`"
+    for name in members:
+        yield _one_line(name, getattr(module, name), has_init=has_init(name))

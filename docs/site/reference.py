@@ -8,6 +8,7 @@ import inspect
 import pkgutil
 import re
 import tempfile
+from collections import defaultdict
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -177,13 +178,27 @@ def counters() -> Iterator[str]:
         yield f"* [{'/'.join(path.parts[-2:])}](../../{path}): {', '.join(names)}"
 
 
-def messages(senders: str) -> Iterator[str]:
-    """Describe the messages that `clients` know, or only `nodes`."""
-    for tag, kind in sorted({"clients": CLIENT_MESSAGES, "nodes": NODE_MESSAGES}[senders].items()):
-        text = (inspect.getdoc(kind) or "").partition("Attributes:")[0]
-        notes = [f"\n  * `{name}`: {markdown(note)}" for name, note in _fields(kind)]
+def _source_path(kind: type) -> Path:
+    return Path(kind.__module__.replace(".", "/") + ".py")
+
+
+def client_messages() -> Iterator[str]:
+    """Describe the messages that clients know, with links to the descriptions of their fields."""
+    for tag, kind in sorted(CLIENT_MESSAGES.items()):
+        text, has_fields, _ = (inspect.getdoc(kind) or "").partition("Attributes:")
+        if has_fields:  # further sentences refer to that section
+            text = re.split(r"(?<=\.)\s", text)[0]
         order = ", ".join(each.name for each in attrs.fields(kind))
-        yield f"* {tag} `{kind.__name__}({order})`: {markdown(text)}{''.join(notes)}"
+        yield f"* {tag} [`{kind.__name__}({order})`](../../{_source_path(kind)}): {markdown(text)}"
+
+
+def node_messages() -> Iterator[str]:
+    """Name the other messages, under links to the modules that describe them."""
+    by_path = defaultdict(list)
+    for tag, kind in sorted(NODE_MESSAGES.items()):
+        by_path[_source_path(kind)].append(f"{tag} `{kind.__name__}`")
+    for path, names in by_path.items():
+        yield f"* [{'/'.join(path.parts[-2:])}](../../{path}): {', '.join(names)}"
 
 
 def error_codes() -> Iterator[str]:
@@ -232,6 +247,7 @@ def example(name: str) -> Iterator[str]:
 GENERATORS: dict[str, Callable[..., Iterator[str]]] = {
     each.__name__: each
     for each in (
+        client_messages,
         client_options,
         commands,
         counters,
@@ -239,8 +255,8 @@ GENERATORS: dict[str, Callable[..., Iterator[str]]] = {
         example,
         failure_matrix,
         fields,
-        messages,
         metrics,
+        node_messages,
         node_options,
         python,
         redis_commands,

@@ -91,7 +91,9 @@ def test_the_markdown_has_the_whole_reference():
     assert set(FIELDS) <= words("reference/traces")
     assert built_in().keys() <= words("reference/testing")
     assert {each.name for each in FailureCode} <= words("protocol/messages")
-    tags = re.findall(r"^(\d+) (\w+)\(", text("protocol/messages"), re.MULTILINE)
+    tags = re.findall(
+        r"(?:^|[:,] )(\d+) \[?([A-Z][a-z]\w+)", text("protocol/messages"), re.MULTILINE
+    )
     assert {int(tag): name for tag, name in tags} == {
         tag: kind.__name__ for tag, kind in MESSAGE_TYPES.items()
     }
