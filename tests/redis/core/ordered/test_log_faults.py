@@ -12,7 +12,7 @@ from cluster.redis.core.ordered.replicating.follower import HEARTBEAT_S
 from cluster.redis.core.ordered.replicating.replica import RETRY_S
 from cluster.redis.core.ordered.rows import Rows
 from cluster.redis.core.ordered.runtime.memory import RowMemory
-from cluster.redis.core.ordered.transactions import Relayed
+from cluster.redis.core.ordered.transactions import Relayed, TookOver
 from tests.redis.core.ordered import test_hostile_store as hostile
 
 
@@ -188,6 +188,21 @@ def test_a_replaced_leader_does_not_send_the_log_that_its_successor_has_emptied(
     world.inject("n2", "n1", first_part)
     world.run_for(1.5)
     assert world.replica("n3").log.origin
+
+
+def test_an_idle_leader_that_learns_of_its_successor_only_from_entries_applies_them():
+    world = World()
+    world.is_lost = lambda _, __, message: isinstance(message, TookOver)
+    world.run_for(5)
+    successor = world.nodes["n2"]
+    world.at(successor, lambda: successor.sender(16).route.lead_instead("n1"))
+    world.run_for(1)
+    for _ in range(5):
+        world.call("n2", b"set", b"a", bytes(1900))
+    world.run_for(5)
+    assert world.replica("n1").leader == "n2"
+    assert world.rows("n1") == world.rows("n2")
+    assert world.replica("n1").log.entries_bytes <= hostile.LIMITS.entries_bytes
 
 
 def test_an_owner_does_not_keep_the_first_rows_of_a_leader_that_never_committed(monkeypatch):

@@ -259,6 +259,7 @@ class DatabaseLeader:
         """Commit whenever batches wait or work is due. Now and then, look for a better leader."""
         replication, commits = term.replication, 0
         while True:
+            replication.raise_if_replaced()  # until its term ends, the log applies no entries
             if self._successor or replication.is_review_due:
                 yield from self._review(term)
             elif self._has_removed_pages:

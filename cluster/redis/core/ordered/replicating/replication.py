@@ -377,7 +377,7 @@ class Replication:
         """Take an owner's answer, and decide what to send it next."""
         follower, now = self.followers.get(node), self._scheduler.now
         if status.term > self.term:
-            self._is_replaced = self.is_review_due = True
+            self._is_replaced = True
             self._scheduler.nudge()
         if follower is None or status.term != self.term or status.number < follower.number:
             return
