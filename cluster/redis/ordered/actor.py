@@ -382,7 +382,11 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         return sorted([node for node, up in self._peers.up.items() if up.release < LOG_RELEASE])
 
     def _members(self) -> list[str]:
-        ring = (each.id for each in self._ring.view.members) if self._ring.view else ()
+        ring = set[str]()
+        if view := self._ring.view:
+            # A removal waits for the databases, so they must not wait for the removed node.
+            staying = {each.id for each in view.target}  # those that become void, too
+            ring = {x.id for x in view.members if x.id in staying or x.owner_id not in view.removed}
         return sorted({*ring, *self._reachable} - {self._node.node_id})
 
     async def stopping(self, ctx: _Context) -> None:

@@ -3,6 +3,7 @@
 from contextlib import contextmanager
 from unittest.mock import patch
 
+import attrs
 import pytest
 import trio
 
@@ -11,12 +12,13 @@ from cluster.cli.commands.survey import waiting_line
 from cluster.core.reserved_keys import DATABASES
 from cluster.errors import InvalidValue, Unavailable
 from cluster.redis.core.ordered.replicating.replica import LogReplica
-from tests.cluster.kit.ring_changes import add_guest
-from tests.redis.port.ordered.kit import ask, ordered
+from tests.cluster.kit.ring_changes import add_guest, begin, ring_of
+from tests.redis.port.ordered.kit import actor_of, ask, members, ordered
 
 pytestmark = pytest.mark.slow
 
 RESP = {"resp": "0.0.0.0:6379"}
+DISKS = {"data_dir": "disk"}
 USED = DATABASES[:6]
 
 
@@ -43,6 +45,15 @@ async def finished(cluster, at="n1"):
     return [each["id"] for each in ring["nodes"]]
 
 
+async def exclude(cluster, name):
+    """Make a member void."""
+    at = next(each for each in cluster.names if each != name)
+    ring = await ring_of(cluster, at)
+    target = [attrs.evolve(each, is_void=each.id == name) for each in ring.members]
+    await begin(cluster, *target, at=at, removed=[name])
+    await finished(cluster, at)
+
+
 async def restart(cluster, name, **options):
     await cluster.stop(name)
     await cluster.start(name, seeds=tuple(cluster.names), **RESP, **options)
@@ -66,7 +77,7 @@ async def test_a_change_waits_until_the_new_owner_has_the_rows():
         await assert_kept(connect, "n4")
 
 
-@pytest.mark.parametrize("options", [{}, {"data_dir": "disk"}], ids=["memory", "disks"])
+@pytest.mark.parametrize("options", [{}, DISKS], ids=["memory", "disks"])
 @virtual()
 async def test_rows_follow_joins_and_removals(options):
     async with ordered(**options) as (cluster, connect):
@@ -81,6 +92,69 @@ async def test_rows_follow_joins_and_removals(options):
             await cluster.ask("n5", "change", remove=name)
             assert name not in await finished(cluster, "n5")
         await assert_kept(connect, "n5")
+
+
+@pytest.mark.parametrize("factor", [2, 3, 5])
+@virtual()
+async def test_rows_follow_a_ring_that_grows_from_one_owner_and_shrinks_to_another(factor):
+    options = {**DISKS, "replication_factor": factor, "virtual_nodes": 256}
+    async with ordered(1, **options) as (cluster, connect):
+        await fill(connect, USED[:2])
+        joining = [f"n{number + 1}" for number in range(1, factor)]
+        for name in joining:
+            await add_guest(cluster, name, **RESP, **options)
+        await cluster.ask("n1", "change", join=joining)
+        *leaving, last = await finished(cluster)
+        await cluster.ask(last, "change", leave=leaving, force=True)
+        assert await finished(cluster, last) == [last]
+        for name in leaving:
+            cluster.kill(name)
+        await assert_kept(connect, last, USED[:2])
+        assert not cluster.logged("may be lost")
+
+
+@pytest.mark.parametrize("how", ["cut off", "with its disk", "without its disk"])
+@virtual()
+async def test_a_void_member_gets_the_rows_when_it_returns(how):
+    async with ordered(**DISKS, boots_max=3) as (cluster, connect):
+        await fill(connect, [16], "old")
+        await trio.sleep(1)
+        faults = cluster.network.faults.partition("n3", ["n1", "n2"]) if how == "cut off" else ()
+        if not faults:
+            cluster.kill("n3")
+        await exclude(cluster, "n3")
+        await fill(connect, [16])
+        for fault in faults:
+            fault.stop()
+        if how == "without its disk":
+            cluster.set_disk("n3")
+        if not faults:
+            await cluster.start("n3", seeds=("n1",), **RESP, **DISKS)
+        with trio.fail_after(700):
+            while not (await cluster.ask("n1", "status"))["safe_to_restart"]:  # noqa: ASYNC110 - virtual time
+                await trio.sleep(1)
+        cluster.kill("n1")
+        await assert_kept(connect, "n3", [16])
+        assert members(cluster) == ("n2", "n3")
+
+
+@pytest.mark.parametrize("is_void", [False, True])
+@virtual()
+async def test_removing_the_owner_that_a_database_waits_for_lets_it_continue(is_void):
+    async with ordered(**DISKS) as (cluster, connect):
+        await fill(connect, [16])
+        await trio.sleep(1)
+        dead, empty = members(cluster)
+        cluster.kill(dead)
+        actor_of(cluster, empty)._logs.clear()
+        cluster[empty].crash("ordered")
+        await trio.sleep(5)
+        if is_void:
+            await exclude(cluster, dead)
+        assert "remove it from the ring" in (await ask(await connect(empty), "GET", "key")).text
+        await cluster.ask(empty, "change", remove=dead, force=True)
+        assert await finished(cluster, empty) == cluster.names
+        await assert_kept(connect, empty, [16])
 
 
 @virtual()

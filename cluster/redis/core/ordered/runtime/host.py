@@ -75,7 +75,7 @@ class OrderedHost:
         rng: for names and pauses.
         clock: returns the present time, which goes on during a long command.
         reachable: the nodes that it has a link to. The node keeps this up to date.
-        members: returns the other nodes of the ring, reachable or not.
+        members: returns the other nodes of the ring, unless they are down and being removed.
         old_peers: returns the reachable nodes that run release 0.10.0.
         linking_until: returns until when links may still be coming up after a start.
         owners: returns those of a database.
