@@ -440,7 +440,7 @@ class Cache(BaseCache):
 
     # ---------------------------------------------------------------- async
 
-    # Django's own are not atomic, handle one key at a time, or are true without `await`.
+    # Django's own would call the same methods, but their results are true without `await`.
     aget = _in_thread("get")
     aadd = _in_thread("add")
     atouch = _in_thread("touch")

@@ -23,8 +23,8 @@ PAUSE_MAX: Final = "hypercache_dist_gc_pause_max_seconds"
 
 YOUNG_MAX: Final = 150
 """New objects after which a young collection runs; the whole node waits for it. On a node with
-little to do, the objects have left the processor's caches by then: Python's default of 700 took up
-to 6 ms. The total number of visited objects stays the same."""
+little to do, the objects have left the processor's caches by then: 700 objects took up to 6 ms,
+and Python's default is 2,000. The total number of visited objects stays the same."""
 
 BUSY_YOUNG_MAX: Final = 5000
 """The same under load. Then the new objects are requests under way, which end before a rarer

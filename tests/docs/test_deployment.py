@@ -353,7 +353,7 @@ def test_a_pod_asks_the_api_and_no_proxy(dialled, pod_script, monkeypatch, tmp_p
 
 def test_systemd_gives_a_node_its_directory_and_the_time_that_its_commands_take():
     manual = (ROOT / "docs/operating/deploy.md").read_text()
-    [unit] = re.findall(r"^```ini\n(.*?)^```$", manual, re.MULTILINE | re.DOTALL)
+    unit = (DEPLOY / "systemd/hypercache.service").read_text()
     service = dict(re.findall(r"^(\w+)=(.*)$", unit, re.MULTILINE))
     [toml] = re.findall(r"^```toml\n(.*?)^```$", manual, re.MULTILINE | re.DOTALL)
     assert tomllib.loads(toml)["data_dir"] == f"/var/lib/{service['StateDirectory']}"

@@ -13,7 +13,9 @@ from tests.kit.walk_through import check_walk_through, with_real_figures
     ["README.md", "docs/traces.md", "docs/chaos/reports.md", "docs/operating/deploy.md"],
 )
 def test_a_walk_through_shows_real_output(name, tmp_path):
-    check_walk_through(Path(__file__).parents[2] / name, tmp_path)
+    root = Path(__file__).parents[2]
+    (tmp_path / "docs").symlink_to(root / "docs")
+    check_walk_through(root / name, tmp_path)
 
 
 def test_other_figures_are_renewed_and_other_words_are_refused():

@@ -261,7 +261,7 @@ class KeptBytes:
         registry.gauge(
             "hypercache_dist_client_memory_bytes",
             "Client memory: partial commands, transactions, subscriptions, unread replies and "
-            "messages, and ordered databases' cached pages and large commands.",
+            "messages, and ordered databases' large commands.",
         ).follow(lambda: self.used_bytes)
         registry.gauge(
             "hypercache_dist_client_memory_limit_bytes", "Current client memory budget."

@@ -66,7 +66,7 @@ _ROWS: Final[Mapping[str, CounterRow]] = {
     ),
     "memory_waits": (
         "ordered_memory_waits",
-        "Times that large commands and pages waited for memory that other databases were using.",
+        "Times that large commands waited for memory that other databases were using.",
     ),
     "redelivered": (
         "ordered_redelivered",

@@ -184,7 +184,7 @@ def provider(users, secret):
 async def test_the_verifier_of_the_page_asks_a_provider(tmp_path, monkeypatch):
     package = tmp_path / "my_package"
     package.mkdir()
-    (package / "openid.py").write_text(block("python", "class OpenIdVerifier"))
+    (package / "openid.py").symlink_to(ROOT / "docs/examples/plugins/openid.py")
     monkeypatch.setenv("PYTHONPATH", str(tmp_path))
     fields = {"aud": "hypercache", "exp": time.time() + 3600}
     users = {
