@@ -1,4 +1,4 @@
-"""Measures the keys per second that clusters of several sizes serve, for the sizing guide.
+"""Measures the keys per second that clusters of several sizes serve.
 
     python -m tests.measure.growth [--nodes 3 6 12 24] [--seconds 3]
 

@@ -7,7 +7,6 @@ import pytest
 from cluster.bench.findings import DETECTION_S
 from tests.measure import growth, joining, killed_node, option_costs
 from tests.measure.markdown import number_in, tables_in
-from tests.measure.published import tables
 
 
 @pytest.mark.nightly
@@ -21,10 +20,10 @@ async def test_the_cost_of_an_option(part, tmp_path, capsys):
 
 @pytest.mark.nightly
 @pytest.mark.process
-async def test_growth_fills_the_table_of_the_manual():
-    [(head, rows)] = tables.growth({"curves": await growth.curves([3, 4], 0.6, settle_s=0)})
-    assert head[1:] == ["3 nodes", "4 nodes"]
-    assert [row[0] for row in rows] == [*growth.LOADS]
+async def test_growth_measures_each_load_and_size():
+    curves = await growth.curves([3, 4], 0.6, settle_s=0)
+    sizes = {curve["name"]: [*curve["values"]] for curve in curves}
+    assert sizes == {load: [3, 4] for load in growth.LOADS}
 
 
 @pytest.mark.nightly

@@ -69,8 +69,6 @@ OCCASIONAL = {
     "applications": Benchmark(
         60, "python tests/redis/applications/run.py", render=tables.applications, programs=REDIS
     ),
-    "eviction": Benchmark(2, f"{MEASURE}.eviction", render=tables.eviction),
-    "growth": Benchmark(4, f"{MEASURE}.growth", render=tables.growth),
 }
 """The tables of docs/internals/measurements.md."""
 

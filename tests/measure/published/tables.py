@@ -5,7 +5,6 @@ from statistics import median
 
 from cluster.bench.findings import Figure
 from cluster.bench.labels import label_of
-from tests.measure.growth import SERVED
 from tests.measure.markdown import number_in, tables_in, text_of
 
 
@@ -64,16 +63,6 @@ def key_figures(*outputs, only_missed=False):
     yield ("key figure", "target", "median", "range", "runs"), rows
 
 
-def growth(output):
-    cells = [
-        (curve["name"], f"{nodes} nodes", f"{rate:,.0f}" if rate >= 10 else f"{rate:.2g}")
-        for curve in output["curves"]
-        if curve["table"] == SERVED
-        for nodes, rate in curve["values"].items()
-    ]
-    return [grid("Thousands of keys per second, at half a core per node", cells)]
-
-
 def stores(output):
     columns = {
         "`set`, ms": ("set, 1 in flight", "p50_ms"),
@@ -122,22 +111,6 @@ def local_node(lines):
         call, node = title.removesuffix(" / diskcache").split(": ")
         cells.append((node, f"`{call}`", ratio))
     yield grid("latency relative to diskcache", cells)
-
-
-def eviction(output):
-    traces = {
-        "zipf": "Zipf",
-        "scan": "Zipf, with scans of 10,000 other keys",
-        "shifting": "Zipf, with popular keys that change four times",
-        "loop": "a loop over 20 % more keys than fit",
-    }
-    policies = {"lfu": "HyperCache", "lru": "LRU", "random": "random", "best": "best fixed keys"}
-    cells = [
-        (traces[trace], policies[policy], rate)
-        for trace, rates in output["hits_percent"].items()
-        for policy, rate in rates.items()
-    ]
-    yield grid("hit rate, %", cells)
 
 
 def cache_cells(row):
