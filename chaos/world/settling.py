@@ -10,7 +10,7 @@
 4. A new client can read every key at QUORUM (the history's final reads).
 5. Keys whose owners are all running are read at ALL. Their replicas are then equal: "convergence
    after reads".
-6. Ordered databases work, and keep no unreferenced pages; see `ordered`.
+6. Ordered databases work, and their owners hold the same rows; see `ordered`.
 7. Each Redis port serves transactions, scripts, pipelines and channels, and reports itself as
    master.
 8. An idle cluster repairs nothing, and sends only heartbeats and comparisons: "idle silence".

@@ -8,10 +8,12 @@ MAIN_NAMES = {
         "Behaviour", "Request", "Context", "Ref", "Reply", "Outcome", "ActorSystem", "ChildSpec",
         "SupervisorSpec", "Strategy", "Restart", "MailboxSpec", "Overflow", "TraceLog",
     ),
-    "actors.introspection": ("ActorTree",),
-    "actors.testing": ("Harness", "Probe", "run_virtual", "running", "virtual"),
+    "actors.introspection": (),
+    "actors.testing": ("Harness", "run_virtual", "running", "virtual"),
     "actors.tracing": ("Kind", "TraceWriter"),
-    "chaos.world": ("World", "Worker", "FaultHandle", "OpenLoad", "Period"),
+    "chaos.world": ("World", "Worker", "Period"),
+    "cluster.launch": ("launch_cluster",),
+    "cluster.local": ("node", "nodes", "shared", "ThreadNode", "ThreadCluster", "SharedNode"),
 }  # fmt: skip
 """The names that have a section. In a module that is not listed, all do."""
 
@@ -22,7 +24,6 @@ MAIN_METHODS = {
         "start_task", "start_child", "stop_child", "stop", "watch",
     ),
     "Harness": ("start", "deliver", "request", "on_ask", "advance", "finish_task", "take_told"),
-    "NodeProcess": ("kill", "terminate", "restart", "pause", "resume"),
     "TraceLog": ("where",),
     "World": (
         "run_workers", "run_worker", "start_worker", "at_worker_exit", "cache", "random_faults",

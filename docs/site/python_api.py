@@ -343,7 +343,7 @@ def _one_line(name: str, thing: Any, *, has_init: bool) -> str:
     if not inspect.isclass(thing) and not inspect.isroutine(thing):
         return f"* `{name}`: {' '.join(_constant(name, thing))}"
     title, base, members = name, "", []
-    summary = inspect.cleandoc(thing.__doc__).partition("\n\n")[0]
+    summary = SECTION.sub("", inspect.cleandoc(thing.__doc__))
     if inspect.isroutine(thing):
         title = _untyped_signature(name, thing)
     else:
@@ -351,7 +351,7 @@ def _one_line(name: str, thing: Any, *, has_init: bool) -> str:
         attributes = (name for name, _ in documented(thing) if name.islower())
         members = [*attributes, *notes, *(f"{each}()" for each in methods)]
         if issubclass(thing, BaseException):
-            base, summary = f" ({_base_names(thing)})", thing.__doc__
+            base = f" ({_base_names(thing)})"
         elif has_init and _has_own_init(thing):
             title = _untyped_signature(name, thing)
             members = [each for each in members if each not in inspect.signature(thing).parameters]
@@ -391,7 +391,7 @@ def python(module_name: str, *names: str) -> Iterator[str]:
             yield from (_signature(name, found), *_paragraphs(inspect.getdoc(found)))
         else:
             yield from _constant(name, found)
-    if members:
+    if members and MAIN_NAMES[module_name]:
         yield f"### Other names in `{module_name}`"
     for name in members:
         yield _one_line(name, getattr(module, name), has_init=has_init(name))

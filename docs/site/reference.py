@@ -17,8 +17,6 @@ import attrs
 import trio
 import trustme
 
-from chaos._selftest.failure_matrix.failures import ILLNESSES
-from chaos._selftest.failure_matrix.second_events import SECOND_EVENTS
 from chaos.runner.catalogue import built_in
 from cluster.cli.main import MODULES, declared_commands
 from cluster.cli.shell import ClientOptions
@@ -183,11 +181,9 @@ def _source_path(kind: type) -> Path:
 
 
 def client_messages() -> Iterator[str]:
-    """Describe the messages that clients know, with links to the descriptions of their fields."""
+    """Summarise the messages that clients know, with links to their full descriptions."""
     for tag, kind in sorted(CLIENT_MESSAGES.items()):
-        text, has_fields, _ = (inspect.getdoc(kind) or "").partition("Attributes:")
-        if has_fields:  # further sentences refer to that section
-            text = re.split(r"(?<=\.)\s", text)[0]
+        text = re.split(r"(?<=\.)\s", inspect.getdoc(kind))[0]
         order = ", ".join(each.name for each in attrs.fields(kind))
         yield f"* {tag} [`{kind.__name__}({order})`](../../{_source_path(kind)}): {markdown(text)}"
 
@@ -233,12 +229,6 @@ def scenarios() -> Iterator[str]:
     yield ",\n".join(links) + "."
 
 
-def failure_matrix(axis: str) -> Iterator[str]:
-    """List the `rows` or `columns` of the failure matrix."""
-    for name, each in {"rows": ILLNESSES, "columns": SECOND_EVENTS}[axis].items():
-        yield f"* `{name}`: {_sentence(each.text)}"
-
-
 def example(name: str) -> Iterator[str]:
     """Show a program of docs/examples."""
     yield f"```python\n{(DOCS / 'examples' / name).read_text()}```"
@@ -253,7 +243,6 @@ GENERATORS: dict[str, Callable[..., Iterator[str]]] = {
         counters,
         error_codes,
         example,
-        failure_matrix,
         fields,
         metrics,
         node_messages,

@@ -5,7 +5,6 @@ from pathlib import Path
 
 import pytest
 
-from chaos._selftest.swarm.kinds import KINDS, OFF
 from chaos.history import violation
 from chaos.history.result import Verdict
 from chaos.runner.catalogue import built_in
@@ -36,7 +35,7 @@ OPERATIONS_MIN = 400
 DOCS = Path(__file__).parent.parent.parent / "docs"
 PAGES = [
     *sorted((DOCS / "chaos").glob("*.md")),
-    *(DOCS / "internals" / name for name in ("checkers.md", "explorer.md", "swarm.md")),
+    DOCS / "internals" / "explorer.md",
     DOCS / "reference" / "testing.md",
 ]
 PAGE = "\n".join(page.read_text() for page in PAGES)
@@ -97,14 +96,9 @@ def names_in(cells):
     return {name for cell in cells for name in re.findall(r"`(?:await )?(\w+)", cell)}
 
 
-def test_the_docs_name_every_property_and_every_kind_of_the_swarm():
+def test_the_docs_name_every_property():
     properties = [row[0] for row in rows_of("| property | what it means |")]
-    of_trials = {row[0] for row in rows_of("| property | plan kind |")} - {*properties}
-    assert sorted([*properties, *of_trials]) == sorted(violation.PROPERTIES)
-    kinds = [name for name, _ in rows_of("| kind of fault |")]
-    assert names_in(kinds) == {*KINDS}
-    off = [name for name in kinds if name.endswith("(off)")]
-    assert names_in(off) == OFF
+    assert sorted(properties) == sorted(violation.PROPERTIES)
 
 
 def test_all_that_the_docs_name_of_a_world_and_of_a_client_is_there():

@@ -9,18 +9,21 @@ import re
 import shlex
 import signal
 import sys
+import textwrap
 import time
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 import attrs
 
+from chaos._selftest.explore.network import Network
+from chaos._selftest.explore.parts import PARTS
 from chaos._selftest.explore.replay import make_world, play_out, shrink
 from chaos._selftest.explore.schedule import Schedule, ScheduleError, Step
 from chaos._selftest.explore.search import SCHEDULES_PER_SEED, THEMES, search
 from chaos._selftest.explore.trace import Trace
-from chaos._selftest.explore.world import World
+from chaos._selftest.explore.world import CALLS, World
 from chaos.checkers.phrases import counted
 from chaos.runner.program import program
 from cluster.core.rare_branches import REACHED, Rare
@@ -57,12 +60,13 @@ class _Summary:
 
 def add_parser(subparsers: Any) -> None:
     """Add the command; `act` of its namespace takes the namespace and returns an exit code."""
+    wrapper = textwrap.TextWrapper(79, subsequent_indent=" " * 6, break_on_hyphens=False)
     parser: argparse.ArgumentParser = subparsers.add_parser(
         "explore",
         help="search short message schedules for races",
-        description="Run adversarial message orders against the node and client cores, shrink any "
-        "failure, and print the command that reproduces it.",
-        epilog=f"Themes: {', '.join(THEMES)}. Exit codes: 0 all held, 1 one failed, 2 usage.",
+        description="Search orders of messages for races in the node and client cores.",
+        epilog="\n".join(map(wrapper.fill, _epilog())),
+        formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     add = parser.add_argument
     add(
@@ -86,6 +90,21 @@ def add_parser(subparsers: Any) -> None:
     parser.set_defaults(
         act=lambda got: _explore(got) if got.replay is None else _replay(got.replay)
     )
+
+
+def _epilog() -> Iterator[str]:
+    yield "steps:"
+    yield f"  CALL CALLER KEYS [LEVEL]: Begin one of these calls: {', '.join(sorted(CALLS))}."
+    for part, kind in [("", Network), ("", World), *PARTS.items()]:
+        for name, method in vars(kind).items():
+            if name.startswith("do_"):
+                _, *arguments = inspect.signature(method).parameters.values()
+                words = (a.name if a.default is a.empty else f"[{a.name}]" for a in arguments)
+                usage = " ".join([name.removeprefix("do_"), *map(str.upper, words)])
+                needs = f" Needs parts={part}." if part else ""
+                yield f"  {usage}: {' '.join(str(method.__doc__).split())}{needs}"
+    yield from ("", f"themes: {', '.join(THEMES)}", "")
+    yield "exit codes: 0 all held, 1 one failed, 2 usage"
 
 
 def _above_0(text: str) -> int:

@@ -18,6 +18,15 @@ def explore(*arguments):
     return options.act(options)
 
 
+def test_the_help_describes_the_steps(capsys):
+    with pytest.raises(SystemExit):
+        explore("--help")
+    text = " ".join(capsys.readouterr().out.split())
+    assert " hold SENDER RECEIVER [AFTER]: " in text
+    assert " heal: " in text
+    assert "Needs parts=ordered." in text.partition(" transact NAME [KIND]: ")[2]
+
+
 @pytest.mark.slow
 def test_a_failure_comes_with_the_command_that_replays_it(capsys):
     with mutated("unasked-owner-is-ruled-out"):

@@ -18,7 +18,7 @@ from chaos.history.result import Verdict
 from cluster.management.control.drain_topic import DrainTopic
 from tests.chaos.planted.usefulness import usefulness_bugs as bugs
 
-PAGE = (Path(__file__).parents[3] / "docs/chaos/illnesses.md").read_text()
+PAGE = (Path(__file__).parents[3] / "docs/internals/explorer.md").read_text()
 
 
 def cheapest(name):
@@ -44,8 +44,7 @@ def test_each_row_and_column_has_both_sizes_and_both_evictions(seed):
         assert len({(cell.nodes, cell.eviction) for cell in cells_named(name, seed)}) == 4, name
 
 
-def test_the_manual_has_every_row_and_column_and_each_limit():
-    assert set(re.findall(r"`(\w+)`", PAGE)) >= ILLNESSES.keys() | SECOND_EVENTS.keys()
+def test_the_manual_names_each_cell_that_cannot_hold():
     section = PAGE.partition("## Cells that cannot hold")[2].partition("\n## ")[0]
     cells = (cell for seed in range(8) for cell in cells_named("all", seed))
     limited = [cell for cell in cells if cell.limit or cell.waits_for_cure]
