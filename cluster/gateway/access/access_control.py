@@ -457,8 +457,8 @@ def _claim_of_names(names: tuple[str, ...]) -> Claim:
 
 def _too_many(pause_s: float) -> Overloaded:
     return Overloaded(
-        f"too many attempts from your address have failed: wait {pause_s:.0f} s; a token that "
-        "this node knows is always accepted",
+        f"too many attempts from your address have failed: wait {pause_s:.0f} s; the token is "
+        "unknown to this node, which always accepts known ones",
         pause_s,
     ).with_detail(FailureDetail.FAILED_LOGINS)
 

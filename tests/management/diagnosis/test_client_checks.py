@@ -100,6 +100,20 @@ async def test_an_expired_token_is_named_however_often_it_is_tried(actor):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("actor", ["resp", "http"])
+@virtual()
+async def test_a_wrong_token_is_named_while_its_attempts_are_throttled(actor):
+    """A client that keeps trying stays throttled, so its first refusals are soon forgotten."""
+    async with redis_cluster(1, RULES) as cluster:
+        await write_at(actor, cluster, "nonsense", times=15)
+        rows = await story(cluster, "all")
+    assert [("too many" in x["detail"], "unknown" in x["detail"]) for x in rows] == [
+        (False, True),
+        (True, True),
+    ]
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("actor", ["front_door", "resp", "http"])
 @virtual()
 async def test_a_missing_permission_names_the_identity_but_no_key(actor):
