@@ -5,9 +5,10 @@ measure their load, and are left out.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import pairwise
 from typing import Any, Final
 
-from cluster.core.telemetry.history import SAMPLES_MAX
+from cluster.core.telemetry.history import SAMPLES_MAX, STEP_S, Sample
 from cluster.core.telemetry.load import BUSY_MAX, RECENT, busy_after_loss, load_of
 from cluster.management.diagnosis.advice import for_load, with_restarts
 from cluster.management.diagnosis.findings import Check, Finding, judged, named, nodes_that
@@ -17,6 +18,8 @@ from cluster.parsing.values import size_text
 
 MEASURED_S_MIN: Final = 30.0
 """The load of a younger node does not count, since starting is work, too."""
+PAUSE_S_MIN: Final = 2.0
+"""A sample that ends this late, although its node was not busy, shows a process pause."""
 RESIDENT_SHARE_MAX: Final = 0.8
 """Share of its container's memory that a process may take."""
 UNLIMITED_SHARE_MAX: Final = 0.7
@@ -76,15 +79,32 @@ def _refusals(situation: Situation) -> Finding:
         if x.shed
     ):
         advice = "these nodes were mostly idle: look for bursts, pauses and stuck actors"
+    window = RECENT if shed_lately else SAMPLES_MAX
+    pauses_s = {each.id: _pause_before_refusals_s(each.samples[-window - 1 :]) for each in shedding}
+    if is_over := all(pauses_s.values()):
+        headline = "Nodes refused the requests that had waited during a process pause"
+        advice = "find out what paused these nodes (docs/alerts/HyperCacheNodeSlow.md)"
     return judged(
         Check.REFUSALS,
-        named(f"{node_id} refused {count:,} in {when}" for node_id, count in shed.items()),
+        named(
+            f"{node_id} refused {shed[node_id]:,} in {when}"
+            + (f", after a pause of at least {int(pause_s)} s" if pause_s else "")
+            for node_id, pause_s in pauses_s.items()
+        ),
         advice,
         "in the last ten minutes",
         headline=headline,
         passed="No node is overloaded",
-        is_warning=not shed_lately,
+        is_warning=is_over or not shed_lately,
     ).about(shed)
+
+
+def _pause_before_refusals_s(samples: Sequence[Sample]) -> float:
+    """Return the shortest pause that refusals have followed, or 0 if any have followed none."""
+    paused_s = [x.seconds - STEP_S if (x.busy or 0) < BUSY_SHARE else 0 for x in samples]
+    pairs = zip(samples, pairwise([0, *paused_s]), strict=True)
+    shortest_s = min(max(own_or_before) for sample, own_or_before in pairs if sample.shed)
+    return shortest_s if shortest_s >= PAUSE_S_MIN else 0
 
 
 def _shed_by_node(nodes: Sequence[NodeAnswers], samples: int) -> dict[str, int]:

@@ -150,3 +150,29 @@ def test_refusals_of_an_idle_node_are_not_blamed_on_clients():
     advice = finding(with_samples(calm, [*calm, sample(12, busy=0.1, shed=9)]), REFUSALS).advice
     assert "pauses" in advice
     assert "busiest clients" not in advice
+
+
+PAUSE = sample(12, seconds=18.7, busy=0.1, shed=0)
+RESUMED = sample(13, seconds=1.3, busy=0.9, shed=168)
+
+
+@pytest.mark.parametrize("samples", [[PAUSE, RESUMED], [attrs.evolve(PAUSE, shed=168)]])
+def test_refusals_right_after_a_pause_are_no_overload(samples):
+    calm = minutes(1, busy=0.1)
+    found = finding(with_samples(calm, [*calm, *samples]), REFUSALS)
+    assert (found.word, found.nodes) == ("LOOK", ("n2",))
+    assert found.seen == "n2 refused 168 in the last minute, after a pause of at least 13 s"
+    assert "pause" in found.headline
+    assert "busiest clients" not in found.advice
+
+
+@pytest.mark.parametrize(
+    "samples",
+    [
+        [PAUSE, RESUMED, sample(14, busy=1.0, shed=5)],
+        [attrs.evolve(PAUSE, busy=1.0), RESUMED],
+    ],
+)
+def test_a_pause_does_not_hide_an_overload(samples):
+    found = finding(with_samples([PAUSE, RESUMED], samples), REFUSALS)
+    assert (found.word, found.seen.count("pause")) == ("WRONG", 1)
