@@ -49,7 +49,9 @@ FLAGS_MAX: Final = 3
 group. Each doubles the number of keys that `invalidate` deletes.
 """
 NEWER_DEFAULTS_MAX: Final = 3
-"""The maximum number of `_newer_defaults`. Each doubles the groups that `invalidate` deletes."""
+"""Each of the first `_newer_defaults` doubles the groups that `invalidate` deletes. A call that
+spells out a further one joins the group `_UNMATCHED` instead.
+"""
 
 _FLAGS: Final = {"0": ("0", "False"), "1": ("1", "True")}
 _UNMATCHED: Final = ["*"]
@@ -117,6 +119,8 @@ class CallKeys:
         if key in self._ungrouped_keys(self.identity.name, texts):
             return key, None
         is_matched = self._behind is not None and not self._mismatch(*call)
+        if any(each in texts for each in self._newer_defaults[NEWER_DEFAULTS_MAX:]):
+            is_matched = False
         return key, group_key(self.identity.group_name, texts if is_matched else _UNMATCHED)
 
     def keys_to_delete(self, /, *args: Any, **kwargs: Any) -> list[str]:
@@ -157,8 +161,8 @@ class CallKeys:
     def _with_newer_defaults(self, texts: list[str]) -> Iterator[list[str]]:
         """Yield the texts of a call for each choice of the newer defaults that it spells out."""
         others = set(texts).difference(self._newer_defaults)
-        for count in range(len(self._newer_defaults) + 1):
-            for spelled_out in combinations(self._newer_defaults, count):
+        for count in range(NEWER_DEFAULTS_MAX + 1):
+            for spelled_out in combinations(self._newer_defaults[:NEWER_DEFAULTS_MAX], count):
                 yield sorted(others.union(spelled_out))
 
     def _mismatch(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
@@ -342,7 +346,7 @@ def _newer_defaults(function: Any) -> list[str]:
     """
     with Details(refuses_newer_types=True):
         older = _texts_of_defaults(function, text_of)
-    return sorted(_texts_of_defaults(function) - older)[:NEWER_DEFAULTS_MAX]
+    return sorted(_texts_of_defaults(function) - older)
 
 
 def _text_of_spelling(named: int, spelled_out: Sequence[str]) -> str:

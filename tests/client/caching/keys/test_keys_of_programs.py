@@ -117,15 +117,42 @@ def test_newer_types_in_decorators_and_defaults_change_no_key_of_the_last_releas
         assert set(now_deleted) >= set(deleted)
 
 
+WITH_MANY_NEWER_DEFAULTS = """
+import functools, itertools, json
+from cluster.client.caching.keys.call_keys import CallKeys
+
+def report(user, a=frozendict(), b=bytearray(b"a"), c=2 + 0j, d=3 + 0j, e=4 + 0j): ...
+
+@functools.wraps(report)
+def wrapper(*args, **kwargs):
+    return report(*map(str, args), **kwargs)
+
+def main():
+    keys = CallKeys(wrapper)
+    calls = itertools.product([7], [{}, 0], [b"a", 0], [2, 0], [3, 0], [4, 0])
+    print(json.dumps([(keys.keys_to_load(*x)[1], keys.keys_to_delete(*x)) for x in calls]))
+"""
+
+
+def test_both_releases_invalidate_a_function_with_many_defaults_of_newer_types(tmp_path):
+    lay_out(tmp_path, LAST_RELEASE)
+    (tmp_path / "reports.py").write_text(WITH_MANY_NEWER_DEFAULTS)
+    words = ["-c", "import reports; reports.main()"]
+    earlier, present = observe(tmp_path, words, tmp_path / "earlier"), observe(tmp_path, words)
+    for (group, deleted), (now_group, now_deleted) in zip(earlier, present, strict=True):
+        assert group in now_deleted
+        assert now_group in deleted
+
+
 def test_a_default_of_a_newer_type_is_invalidated_however_it_is_spelled():
-    def report(user, options=frozendict(), scale=2 + 0j): ...
+    def report(user, options=frozendict(), scale=2 + 0j, low=3 + 0j, high=4 + 0j): ...
 
     @functools.wraps(report)
     def wrapper(*args, **kwargs):
         return report(*map(str, args), **kwargs)
 
     keys = CallKeys(wrapper)
-    calls = [(7,), (7, {}), (7, frozendict()), (7, {}, 2)]
+    calls = [(7,), (7, {}), (7, frozendict()), (7, {}, 2), (7, {}, 2, 3, 4)]
     for loaded, deleted in itertools.product(calls, repeat=2):
         assert keys.keys_to_load(*loaded)[1] in keys.keys_to_delete(*deleted)
 
