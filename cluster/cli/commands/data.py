@@ -325,7 +325,7 @@ async def _decr(shell: Shell, arguments: argparse.Namespace) -> int:
 
 
 async def _delete(shell: Shell, arguments: argparse.Namespace) -> int:
-    keys = _keys(shell, arguments)
+    keys = [*dict.fromkeys(_keys(shell, arguments))]
     if arguments.expected is not None:
         return await _delete_if(shell, arguments, keys)
     async with _cache_for(shell, keys, serializer=PassOn()) as cache:
@@ -566,10 +566,10 @@ def _value(shell: Shell, arguments: argparse.Namespace) -> str | bytes:
 
 
 def _keys(shell: Shell, arguments: argparse.Namespace) -> list[bytes]:
-    """Return the distinct keys from the command line, or from the lines of standard input."""
+    """Return the keys from the command line, or from the lines of standard input."""
     if arguments.keys != [FROM_INPUT]:
-        return [*dict.fromkeys(map(unquoted, arguments.keys))]
-    return [*dict.fromkeys(_lines(shell, arguments.command, _listed_key))]
+        return [unquoted(each) for each in arguments.keys]
+    return _lines(shell, arguments.command, _listed_key)
 
 
 def _lines[T](shell: Shell, command: str, parse: Callable[[str], T]) -> list[T]:

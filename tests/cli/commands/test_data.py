@@ -247,6 +247,13 @@ async def test_a_long_list_ends_early_only_if_all_keys_of_a_portion_fail(failing
     assert len(world.cache.data) == left
 
 
+async def test_mget_prints_a_row_for_each_argument_and_del_counts_a_key_once():
+    world = World(stdin=b"a\na\n")
+    await world.run("set", "a", "1")
+    assert (await world.run("mget", "a", "a")).out == b"key\tvalue\na\t1\na\t1\n"
+    assert (await world.run("del", "-")).out == b"deleted 1 of 1 key\n"
+
+
 async def test_commands_read_keys_as_they_are_listed():
     listed = [quoted_key(key) for key in ODD_KEYS]
     world = World(stdin="\n".join(listed).encode() + b"\n")
