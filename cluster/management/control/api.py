@@ -208,10 +208,9 @@ class ControlAccess:
         return OrderedTopics(self._node, self._config.value_max_bytes, self._forward)
 
     async def _forward(
-        self, member: str, topic: str, arguments: Mapping[str, Any], timeout_s: float
+        self, member: str, topic: str, given: Mapping[str, Any], timeout_s: float, asker: Identity
     ) -> Any:
-        named = {**arguments, MEMBER: member}
-        return await pass_on(self._node, topic, named, timeout_s, UNRESTRICTED)
+        return await pass_on(self._node, topic, {**given, MEMBER: member}, timeout_s, asker)
 
     async def scrape(self, asker: Identity) -> str:
         """Return the metrics as text, as an identity may see them."""

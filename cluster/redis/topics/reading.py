@@ -11,7 +11,7 @@ from typing import Any, Final, TypeAlias
 import attrs
 import trio
 
-from cluster.core.identity.identity import Identity, Scope
+from cluster.core.identity.identity import UNRESTRICTED, Identity, Scope
 from cluster.core.messages.operations import FailureDetail
 from cluster.core.reserved_keys import DATABASES, database_label
 from cluster.core.types import NodeId
@@ -41,8 +41,8 @@ from cluster.redis.messages import (
 from cluster.services.asking import ask
 from cluster.services.node_context import NodeContext
 
-Forward: TypeAlias = Callable[[NodeId, str, Mapping[str, Any], float], Awaitable[Any]]
-"""Asks a member with this node's credentials, given a topic, its arguments and a timeout."""
+Forward: TypeAlias = Callable[[NodeId, str, Mapping[str, Any], float, Identity], Awaitable[Any]]
+"""Asks a member, given a topic, its arguments, a timeout and the identity that it answers for."""
 
 ROW_SHARE: Final = 0.8
 """After this share of its timeout, `databases` gives up on one database and reports the others."""
@@ -155,7 +155,9 @@ class OrderedTopics:
         self, old_node: NodeId, database: int, timeout_s: float, *, checks: bool
     ) -> dict[str, Any]:
         """The row of a database as a node of release 0.10.0 reports it."""
-        body = await self._forward(old_node, "databases", {"check": checks}, timeout_s)
+        body = await self._forward(
+            old_node, "databases", {"check": checks}, timeout_s, UNRESTRICTED
+        )
         rows = {each["database"]: each for each in body["databases"]}
         if database not in rows:
             raise Unavailable(f"{old_node} does not know ordered database {database} yet")
@@ -191,9 +193,11 @@ class OrderedTopics:
         return _body_of(ExportPage(*fields or ([], None, self._node.node_id, token)))
 
     async def _export_of(self, holder: NodeId, pin: str, given: Arguments, timeout_s: float) -> Any:
-        """Ask another node for a page. That node does not know which keys the asker may see."""
+        """Ask another node for a page. Release 0.10.0 cannot be told which keys the asker sees."""
         arguments = {**given.given, "export": pin}
-        body = dict(await self._forward(holder, "ordered_export", arguments, timeout_s))
+        is_old = holder in await ask(ordered_ref(self._node), ListOldPeers(), timeout_s)
+        asker = UNRESTRICTED if is_old else given.asker
+        body = dict(await self._forward(holder, "ordered_export", arguments, timeout_s, asker))
         if given.asker.key_prefixes:
             is_seen = seen_by(given.asker, database_in(given), b"")
             body["pieces"] = [each for each in body["pieces"] if is_seen(piece_in(each).key)]
