@@ -113,3 +113,24 @@ def test_the_copied_rest_of_a_sorted_set_keeps_its_long_names_in_order():
     assert store("ZREMRANGEBYSCORE z 0 999") == 600
     assert store("ZRANGE z 0 -1") == longs
     assert [store("ZRANK z", name) for name in longs] == [*range(5)]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("size", [900, 1_100])
+def test_upkeep_keeps_up_with_clients_that_replace_collections_without_a_pause(size, monkeypatch):
+    monkeypatch.setattr(hostile, "LIMITS", OrderedLimits(value_max=1 << 20, timeout_s=2.0))
+    world, replace = calm(), ([b"del", b"l"], [b"rpush", b"l", *names(range(size))])
+    table = world.logs["n1"][16].table
+
+    def write(rounds):
+        for _ in range(rounds):
+            entries = [world.submit(name, *replace * 4) for name in world.nodes]
+            while not all("ended" in each for each in entries):
+                world.run_for(0.002)
+
+    write(2)
+    backlog = table.row_count
+    while table.row_count >= backlog:  # upkeep begins a second after a write
+        world.run_for(0.002)
+    write(6)
+    assert table.row_count < backlog + 2 * 12 * size, "at most two rounds are not deleted yet"

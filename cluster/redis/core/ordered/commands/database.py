@@ -29,7 +29,8 @@ KEY_ROWS: Final = 3
 """The least rows that are written for a new key that expires."""
 DROPPED_MIN: Final = 1_000
 DROPPED_MAX: Final = 200_000
-"""More garbage than the first is dropped as a range, of up to so many rows in one step."""
+"""More garbage than the first is dropped as a range, of up to so many rows. That copies the table
+and ends the step, so it is done only if the step could not delete these rows one by one."""
 DUE_MAX: Final = 10_000
 """So many expired keys are deleted in the order of their rows, so that neighbours share pages."""
 
@@ -146,7 +147,7 @@ class Database:
         self._keys.reclaim_fields(rows_max)
         for key, _ in list(islice(layout.below(rows, layout.GARBAGE), rows_left)):
             start = layout.MEMBER + key[len(layout.GARBAGE) :]
-            if (count := rows.count(start, layout.after(start))) > DROPPED_MIN:
+            if (count := rows.count(start, layout.after(start))) > max(DROPPED_MIN, rows_left):
                 rows.drop(start, rows.table.key_after(start, min(count - 1, DROPPED_MAX)))
                 break
             rows_left -= layout.delete_all(rows, islice(layout.below(rows, start), rows_left))

@@ -51,8 +51,10 @@ SHARE_S: Final = 0.1
 bytes, its rest waits for the next commit."""
 UPKEEP_ROWS: Final = 1_000
 UPKEEP_ROWS_MAX: Final = 3_000
+BEHIND_ROWS_MAX: Final = 30_000
 """A step of upkeep deletes as many rows as clients have written since the last one, so that it
-keeps up with them, and `UPKEEP_ROWS` more."""
+keeps up with them, and `UPKEEP_ROWS` more. The higher limit applies if the last step has left work,
+because only a few commits have passed since then."""
 UPKEEP_BYTES: Final = 16 << 20
 SLICES_AT_ONCE: Final = 6
 """A transaction with more work than so many slices runs in slices."""
@@ -95,6 +97,7 @@ class Executor:
         self._script_clock: Final = ScriptClock(host.rng)
         self._due: Final[list[bytes]] = []
         self._rows_written = 0
+        self._upkeep_rows_max = UPKEEP_ROWS_MAX
         self.rows_used = 0.0
         self.has_changed = False
         self.is_repeating = False
@@ -344,7 +347,7 @@ class Executor:
     def upkeep(self) -> int | None:
         """Remove what has expired, and undo late pops. Returns when more is due; None: never."""
         database, wall_ms = self._own_view(), self._scheduler.wall_ms
-        rows_max = min(self._rows_written + UPKEEP_ROWS, UPKEEP_ROWS_MAX)
+        rows_max = min(self._rows_written + UPKEEP_ROWS, self._upkeep_rows_max)
 
         def change() -> tuple[int, int | None]:
             put_back, late_ms = redelivery.put_back(self._rows, database, wall_ms)
@@ -354,6 +357,8 @@ class Executor:
         put_back, due_ms = self._whole(database, change)
         self._host.counts.redelivered += put_back
         self._rows_written = 0
+        is_behind = due_ms is not None and due_ms <= wall_ms
+        self._upkeep_rows_max = BEHIND_ROWS_MAX if is_behind else UPKEEP_ROWS_MAX
         return due_ms
 
     def _clean(self, database: Database, rows_max: int) -> bool:
