@@ -77,6 +77,8 @@ class Rows:
         self.visits: Final = ConsumerVisits()
         self._undo: Final = deque[tuple[bytes, bytes | None] | _Dropped | _Patched]()
         """For each change, the key and its earlier value."""
+        self._written: Final = dict[bytes, bytes | None]()
+        """The present values of some changed keys. Reading them back would unpack their leaves."""
         self._pause: Callable[[], None] | None = None
         self._slice_steps = self._slice_left = inf
         self.allow(inf, inf)
@@ -217,10 +219,12 @@ class Rows:
         self._written_bytes += size_bytes + CHANGE_BYTES * len(rows)
         self.spend(len(rows) + size_bytes // STEP_BYTES)
         self._undo.extend(self.table.change(rows))
+        self._written.update(rows)
 
     def patch(self, key: bytes, parts: Mapping[int, bytes], size_bytes: int) -> None:
         """Pad a value with zeros to a size, and overwrite its parts at some offsets."""
         value = self.peek(key)
+        self._written.pop(key, None)
         is_draft = isinstance(value, bytearray)
         before = {offset: value[offset : offset + len(part)] for offset, part in parts.items()}
         changed_bytes = size_bytes - len(value) + sum(map(len, before.values()))
@@ -250,17 +254,20 @@ class Rows:
         self._written_bytes += size_bytes + CHANGE_BYTES
         self.spend(1 + size_bytes // STEP_BYTES)
         self._undo.extend(self.table.change({key: value}))
+        self._written[key] = value
 
     def clear(self) -> None:
         """Delete all rows."""
         self._undo.append(_Dropped(self.table.copy()))
         self.table.become(RowTable())
+        self._written.clear()
         self.names = None
 
     def drop(self, start: bytes, stop: bytes) -> None:
         """Delete a large range of garbage without reading it. `on_keep` does not report that."""
         self._undo.append(_Dropped(self.table.copy(), (start, stop)))
         self.table.delete_range(start, stop)
+        self._written.clear()
 
     def mark(self) -> int:
         """Return a point to which `undo` can go back; 0 is that of the last `keep`."""
@@ -268,6 +275,7 @@ class Rows:
 
     def undo(self, mark: int) -> None:
         """Take back all changes since a mark."""
+        self._written.clear()
         while len(self._undo) > mark:
             match self._undo.pop():
                 case _Dropped(earlier):
@@ -298,11 +306,13 @@ class Rows:
             if not undo or len(replaced) == BATCH_ROWS or _Dropped in (type(step), type(undo[0])):
                 self._keep_rows(replaced)
                 replaced = {}
+        self._written.clear()
         return True
 
     def _keep_rows(self, replaced: Changes) -> None:
         """Report the present values of some keys, given their earlier ones."""
-        kept = dict(zip(replaced, map(self.table.get, replaced), strict=True))
+        written, get = self._written, self.table.get
+        kept = {key: written[key] if key in written else get(key) for key in replaced}
         if bytearray in map(type, kept.values()):
             values: Mapping[bytes, object] = kept
             drafts = {key: bytes(each) for key, each in values.items() if type(each) is bytearray}

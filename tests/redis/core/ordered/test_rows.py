@@ -1,7 +1,9 @@
 """Rows behave as a sorted dict through undo, and their changes can be replayed or taken back."""
 
 import random
+from unittest.mock import patch
 
+import msgpack
 import pytest
 
 from cluster.redis.core.ordered import changes
@@ -98,6 +100,18 @@ def test_the_chunks_of_a_leader_give_its_rows_and_can_be_undone(seed):
         for chunk in chunks:
             apply_chunk(follower, chunk)
         check_table(follower, model)
+
+
+def test_keeping_new_rows_unpacks_no_leaf():
+    rows = Rows(RowTable(), UncommittedChanges())
+    rows.table.change({b"%03d" % number: b"" for number in range(0, 1000, 2)})
+    rows.table.close_all()
+    with patch.object(msgpack, "unpackb", side_effect=AssertionError):
+        rows.change_many({b"101": b"a", b"301": b"b"})
+        rows.put(b"501", b"c")
+        rows.keep()
+    (chunk,) = rows.uncommitted.take_chunks()
+    assert msgpack.unpackb(chunk) == {b"101": b"a", b"301": b"b", b"501": b"c"}
 
 
 @pytest.mark.parametrize("limits", [(2, 1000), (1000, 250)])
