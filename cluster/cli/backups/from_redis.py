@@ -6,7 +6,7 @@ that a queue in use neither loses nor doubles a task between two pages.
 """
 
 import re
-from itertools import chain
+from itertools import chain, compress
 from typing import Any, Final
 
 from cluster.cli.backups.importing import Importer, record_of
@@ -23,6 +23,7 @@ from cluster.core.types import KEY_BYTES_MAX, WALL_MS_MAX
 from cluster.errors import ConfigError, Forbidden, Unauthorized, Unavailable
 from cluster.management.exports.export_file import PART_BYTES, ExportPart
 from cluster.redis.core.commands.cell import MEMBERS_MAX
+from cluster.redis.core.commands.expiry import NEVER
 from cluster.redis.core.ordered.commands.layout import LONG_KEY_BYTES_MAX
 from cluster.redis.core.ordered.pieces import KeyPiece
 from cluster.redis.port.keyspace import database_of, prefix_of
@@ -307,16 +308,20 @@ class RedisCopy:
         ]
         for piece, answer in zip(hashes, await self._link.ask(questions), strict=True):
             is_refused = isinstance(answer, SourceRefusal)
+            times = [NEVER] * piece.length if is_refused else answer
             if is_refused and "unknown command" not in answer.text.lower():  # as before Redis 7.4
                 self._leave_out(piece.key, answer.text)
             elif self._target in ORDERED:
-                part.pieces.append(piece if is_refused else with_expiries(piece, answer))
-            elif not is_refused and max(answer) >= 0:
+                part.pieces.append(with_expiries(piece, times))
+            elif max(times) >= 0:
                 self._leave_out(piece.key, f"a hash with expiring fields {_NEEDS_ORDER}")
-            else:
+            elif NEVER in times:  # any other fields have expired since they were read
+                fields = compress(piece.members, (each == NEVER for each in times))
                 part.keys.append(prefix_of(self._target) + piece.key)
-                body = body_from(b"hash", [*chain.from_iterable(piece.members)])
+                body = body_from(b"hash", [*chain.from_iterable(fields)])
                 part.records.append(record_of(body, piece.expiry_ms))
+            else:
+                self._importer.done.expired += 1
 
     async def _expiry(self, asked_ms: int) -> Any:
         """Read the answers about a key's expiry; returns what PEXPIRETIME of Redis 7 would."""

@@ -348,6 +348,20 @@ async def test_fields_keep_their_expiries_in_an_ordered_database(monkeypatch, an
 
 @pytest.mark.slow
 @virtual()
+async def test_a_field_that_expires_while_it_is_read_is_not_cached_for_ever(monkeypatch):
+    keys = {
+        b"fading": (b"hash", [b"kept", b"2", b"gone", b"3"], -1),
+        b"faded": (b"hash", [b"gone", b"3"], -1),
+    }
+    Redis(monkeypatch, {0: keys})
+    async with memory_cluster(1) as cluster, cluster.client() as cache:
+        ran = await run(cluster, "import", URL)
+        assert await cache.get_many(["fading", "faded"]) == {"fading": {b"kept": b"2"}}
+    assert (ran.code, ran.out) == (0, b"1 written, 1 expired\n")
+
+
+@pytest.mark.slow
+@virtual()
 @pytest.mark.parametrize("database", ["0", "16"])
 async def test_hashes_are_copied_from_a_redis_without_field_expiry(monkeypatch, database):
     Redis(monkeypatch, {0: {b"h": (b"hash", [b"f", b"v"], -1)}}, HPEXPIRETIME="ERR unknown command")
