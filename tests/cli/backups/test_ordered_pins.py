@@ -1,5 +1,7 @@
 """An export reads a copy of the rows that is pinned on the node of the database's leader."""
 
+import weakref
+
 import attrs
 import pytest
 import trio
@@ -72,6 +74,17 @@ async def test_pins_are_limited_in_number_and_time():
         assert len(pins_of(cluster, "n1")) == 1
         await trio.sleep(KEEP_S)
         assert not pins_of(cluster, "n1")
+
+
+@virtual(horizon_s=100)
+async def test_the_rows_of_an_abandoned_export_are_freed():
+    async with with_queue() as cluster:
+        await next_page(cluster, "n1")
+        (rows,) = [weakref.ref(x.content._rows.table) for x in pins_of(cluster, "n1").values()]
+        await call(cluster, ["flushdb"])
+        assert rows().row_count > len(TASKS)
+        await trio.sleep(KEEP_S + 1)
+        assert rows() is None
 
 
 @virtual()

@@ -335,6 +335,9 @@ class OrderedDatabases:
             # Messages come first, so that the flows are woken once for them and for other news.
             self._pass_messages(parts)
             self.scheduler.run()
+            for database, (position, _) in [*self._leaderless.items()] if self._leaderless else ():
+                if position != self.replicas[database].log.applied:
+                    del self._leaderless[database]  # its copy would retain all replaced rows
             if not self._host.outbox.has_messages:
                 return parts
 

@@ -1,5 +1,8 @@
 """A deleted or trimmed collection is removed in steps, and its neighbours stay whole."""
 
+import gc
+import weakref
+
 import pytest
 
 from cluster.redis.core.commands.table import COMMANDS
@@ -113,6 +116,20 @@ def test_the_copied_rest_of_a_sorted_set_keeps_its_long_names_in_order():
     assert store("ZREMRANGEBYSCORE z 0 999") == 600
     assert store("ZRANGE z 0 -1") == longs
     assert [store("ZRANK z", name) for name in longs] == [*range(5)]
+
+
+@pytest.mark.slow
+def test_the_rows_of_a_former_leader_are_freed_without_the_garbage_collector():
+    world, owners = calm(names=("n1", "n2", "n3", "n4")), ("n2", "n3", "n4")
+    answer(world, "RPUSH l a")
+    world.nodes["n1"]._shared.hand_over_at.clear()
+    rows = weakref.ref(world.logs["n1"][16].table)
+    gc.collect()  # the rows' owners are now old, so only a full collection would find them
+    world.use_owners(hostile.NODES, owners)
+    world.run_for(5)
+    world.use_owners(owners, owners)
+    world.run_for(30)
+    assert rows() is None
 
 
 @pytest.mark.slow

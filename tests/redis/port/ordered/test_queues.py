@@ -1,6 +1,7 @@
 """Queues in `top`, in metrics, and in the lists of hot and large keys."""
 
 import json
+import weakref
 from unittest.mock import patch
 
 import pytest
@@ -11,6 +12,7 @@ from cluster.cli.commands.top_page import View, page
 from cluster.core.identity.identity import UNRESTRICTED, Identity, Scope
 from cluster.management.control.forwarding import permitted
 from cluster.redis.core.ordered.leading import queues
+from cluster.redis.core.ordered.rows import Rows
 from cluster.redis.core.ordered.table import RowTable
 from cluster.redis.topics.queues import NAMED_MAX, scrape
 from tests.cli.kit.simulated_shell import SimulatedShell
@@ -88,6 +90,24 @@ async def test_a_backlog_outlives_its_leader_and_watching_reads_it_once_and_writ
             assert read.call_count < 10, "the 1,200 keys are not searched again"
             assert counted(cluster, "commits_total") == commits
             await say(await connect("n3"), "GET result1")
+
+
+@pytest.mark.slow
+@virtual()
+async def test_a_look_during_a_failover_does_not_keep_the_old_rows():
+    async with ordered() as (cluster, connect):
+        await say(await connect("n1"), "RPUSH jobs a")
+        await say(await connect("n1"), "SET k v")
+        await trio.sleep(1)
+        cluster.kill("n1")
+        await trio.sleep(0.1)
+        with patch("cluster.redis.core.ordered.databases.Rows", side_effect=Rows) as made:
+            assert await listed(cluster, "leader") == [("jobs", None)]
+        old_rows = weakref.ref(made.call_args.args[0])
+        made.reset_mock()
+        await say(await connect("n3"), "DEL jobs")
+        await trio.sleep(1)
+        assert old_rows() is None
 
 
 @pytest.mark.slow

@@ -4,7 +4,9 @@ A leader sees each change of a queue. It finds the unchanged ones by reading the
 once, and only when it is asked for them. Nothing is written.
 """
 
+import weakref
 from collections.abc import Mapping
+from functools import partial
 from heapq import nlargest
 from itertools import islice
 from operator import methodcaller
@@ -70,7 +72,8 @@ class QueueWatch:
         """Where the search goes on; empty: it is over."""
         self._has_forgotten = False
         self._clears = 0
-        rows.on_keep.append(self._note)
+        # A reference cycle would keep all rows until a full garbage collection, which is rare.
+        rows.on_keep.append(partial(QueueWatch._note, weakref.proxy(self)))
 
     def _note(self, rows: Mapping[bytes, bytes | None]) -> None:
         """Take changed rows, renew the copies for trends, and limit the number of queues."""
