@@ -183,12 +183,12 @@ class Cache(BaseCache):
         """Store a value if the key is absent, and return whether it was stored.
 
         Only one of several concurrent callers succeeds, across the cluster. A value of up to 128
-        bytes is protected from eviction, unless it is a session.
+        bytes is protected from eviction, unless it is a dict, such as a session.
         """
         made, ttl = self._made_key(key, version), self._ttl(timeout)
         stored = self._objects.stored(value)
         store = self._store
-        is_session = _is_session_key(str(key))
+        is_session = str(key).startswith(SESSION_PREFIX) or _is_session_key(str(key))
 
         def add() -> bool:
             if isinstance(value, dict) and not is_session:  # an engine may override `cache_key`

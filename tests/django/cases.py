@@ -187,6 +187,7 @@ class AwayTests(SimpleTestCase):
             lambda: strict.incr("k"),
             bears.clear,
             session.create,
+            lambda: bears.add(session.cache_key_prefix + "a longer session id" * 3, {}),
         ):
             with pytest.raises(Unavailable):
                 promise()
