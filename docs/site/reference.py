@@ -46,7 +46,15 @@ REDIS_GROUPS = {
 """Titles of groups, where they differ from the name."""
 REDIS_GROUPS_EXPLAINED = {"server", "scripting", "connection"}
 """The groups whose commands differ enough from those of Redis to need their summaries."""
-REDIS_OPTION = re.compile(r"[A-Z]|\[count\]")
+REDIS_OPTION = re.compile(r"[A-Z][A-Z-]*(?: ON\b)?|(?<=\[)count\b")
+PROTOCOL_METRICS = re.compile(
+    r"hypercache_dist_(call_reports|copies|follower|frame|gossip|heartbeat|member_recent|membership"
+    r"|local_health|probe|refutations|suspicions|introductions|rings_refused|popular_keys|markers"
+    r"|expired_purged|registers|second_rounds|hint_partitions|stray|step|resp_resent"
+    r"|repair_(?!gap|divergent)|transfer_(?!left)"
+    r"|ordered_(large|memory|record|relayed|repeats|rounds|script_digests|script_misses|slices))"
+)
+"""Metrics for debugging the protocols, which the reference only names."""
 COUNTED = (
     "cluster.core.replicator.common.counters:Counters",
     "cluster.core.replicator.requests.coordinator:Coordinator.gauges",
@@ -86,18 +94,9 @@ def client_options() -> Iterator[str]:
 
 
 def commands() -> Iterator[str]:
-    """Describe each command of `hypercache`, with its own arguments."""
-    declared = declared_commands(MODULES).values()
-    shared = common(
-        (name if name.startswith("-") else details.get("metavar", ""), details["help"])
-        for command in declared
-        for (name, *_), details in command.arguments
-        if "help" in details
-    )
-    yield from ("## Common arguments", "These apply wherever a command does not describe them.")
-    yield from (f"* `{name}`: {_sentence(text)}" for name, text in shared.items())
-    for command in declared:
-        usage, terms = f"hypercache {command.name}", []
+    """Describe each command of `hypercache`, and name its arguments."""
+    for command in declared_commands(MODULES).values():
+        usage = f"hypercache {command.name}"
         for (name, *_), details in command.arguments:
             word, nargs = details.get("metavar", ""), details.get("nargs")
             if name.startswith("-"):
@@ -106,24 +105,23 @@ def commands() -> Iterator[str]:
             usage += " " + {"?": "[{}]", "+": "{} ...", "*": "[{} ...]"}.get(nargs, "{}").format(
                 word
             )
-            if "help" in details and details["help"] != shared.get(word.partition(" ")[0]):
-                terms.append(f"* `{word}`: {_sentence(details['help'])}")
-        yield from (f"## {command.name}", f"`{usage}`", _sentence(command.text), *terms)
+        yield from (f"## {command.name}", f"`{usage}`", _sentence(command.text))
 
 
 def redis_commands() -> Iterator[str]:
-    """List the Redis commands that nodes serve, by group, with the syntax of those with options."""
+    """List the Redis commands that nodes serve, by group, with their options."""
     for group in dict.fromkeys(each.group for each in COMMANDS.values()):
         is_explained, names, items = group in REDIS_GROUPS_EXPLAINED, [], []
         for each in (each for each in COMMANDS.values() if each.group == group):
-            name, syntax, only = each.name.upper(), " ".join(each.syntax), "†" * each.needs_order
-            usage = f"* `{f'{name} {syntax}'.strip()}`{only}"
+            name = f"`{each.name.upper()}`" + "†" * each.needs_order
+            options = dict.fromkeys(REDIS_OPTION.findall(" ".join(each.syntax)))
+            usage = f"* {name} (`{'`, `'.join(options)}`)" if options else f"* {name}"
             if is_explained:
                 items.append(f"{usage}: {_sentence(each.summary)}")
-            elif REDIS_OPTION.search(syntax):
+            elif options:
                 items.append(usage)
             else:
-                names.append(f"`{name}`{only}")
+                names.append(name)
         yield f"### {REDIS_GROUPS.get(group, group.capitalize())}"
         if names:
             yield ", ".join(names) + (", and:" if items else ".")
@@ -148,13 +146,22 @@ async def _metric_families(folder: Path) -> dict[str, Any]:
 
 
 def metrics() -> Iterator[str]:
-    """Describe every metric."""
+    """Describe the metrics for operators, and name the others."""
     with tempfile.TemporaryDirectory() as folder:
         families = trio.run(_metric_families, Path(folder))
+    others = []
     for name, family in sorted(families.items()):
-        labels = ", ".join(f"`{each}`" for each in family["label_names"])
-        kind = family["kind"] + (f", by {labels}" if labels else "")
-        yield f"* `{name}` ({kind}): {markdown(family['help'])}"
+        implied = "counter" if name.endswith("_total") else "gauge"
+        notes = [family["kind"]] if family["kind"] != implied else []
+        if labels := family["label_names"]:
+            notes.append(f"by `{'`, `'.join(labels)}`")
+        term = f"`{name}` ({', '.join(notes)})" if notes else f"`{name}`"
+        if PROTOCOL_METRICS.match(name):
+            others.append(term)
+        else:
+            yield f"* {term}: {markdown(family['help'])}"
+    yield "These metrics help to debug protocols. Their `HELP` lines at `/metrics` explain them:"
+    yield ",\n".join(others) + "."
 
 
 def _fields(thing: Any) -> list[tuple[str, str]]:
@@ -205,22 +212,30 @@ def error_codes() -> Iterator[str]:
         yield f"* {each.value} `{each.name}`: {markdown(note)}"
 
 
-def routes(part: str) -> Iterator[str]:
-    """Describe the HTTP endpoints for `data` or for `control`, with their arguments."""
+def routes_for_data() -> Iterator[str]:
+    """Describe the HTTP endpoints for data, with their arguments."""
     endpoints = [
         (each, [(one.name, markdown(one.help)) for one in (*each.parameters, *(each.body or ()))])
         for each in ENDPOINTS
-        if each.is_data == {"data": True, "control": False}[part]
+        if each.is_data
     ]
     shared = common((pair for _, arguments in endpoints for pair in arguments), uses=2)
     for each, arguments in endpoints:
-        topic = f" (topic `{each.topic}`)" if each.topic else ""
         names = ", ".join(f"`{name}`" for name, text in arguments if shared.get(name) == text)
         notes = [f"`{name}`: {text}" for name, text in arguments if shared.get(name) != text]
-        head = f"* `{each.method} {each.path}`{topic}: {markdown(each.summary)}"
+        head = f"* `{each.method} {each.path}`: {markdown(each.summary)}"
         yield "\n  * ".join(filter(None, [head, *notes, names]))
     yield "The arguments listed without a description are:"
     yield from (f"* `{name}`: {text}" for name, text in shared.items())
+
+
+def routes_for_control() -> Iterator[str]:
+    """Describe the other HTTP endpoints, and name their arguments."""
+    for each in (each for each in ENDPOINTS if not each.is_data):
+        topic = f" (topic `{each.topic}`)" if each.topic else ""
+        names = ", ".join(f"`{one.name}`" for one in (*each.parameters, *(each.body or ())))
+        takes = f" Arguments: {names}." if names else ""
+        yield f"* `{each.method} {each.path}`{topic}: {markdown(each.summary)}{takes}"
 
 
 def scenarios() -> Iterator[str]:
@@ -249,7 +264,8 @@ GENERATORS: dict[str, Callable[..., Iterator[str]]] = {
         node_options,
         python,
         redis_commands,
-        routes,
+        routes_for_control,
+        routes_for_data,
         scenarios,
         variant,
     )
