@@ -388,6 +388,9 @@ class FrameworkStore:
         if at is None:
             return
         client, driver = self.client, self.client._driver  # noqa: SLF001 - as above
+        # The nodes read their clocks after this. Time measured once they have answered could
+        # include a stall, which would date the failure too early and spare the old value.
+        elapsed_s = driver.now() - at
         try:
             entry = self.deciding_entry(key, self.left_s)
         except InvalidValue:
@@ -395,7 +398,7 @@ class FrameworkStore:
         else:
             result_of(check_time(driver))
             now_s = cluster_time_s(driver)
-            failed_s = now_s - (driver.now() - at)
+            failed_s = now_s - elapsed_s
             latest_s = now_s + AGREE_MS / MS_PER_S
             if entry is None:
                 level = self._deciding_level

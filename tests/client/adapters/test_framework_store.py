@@ -179,6 +179,25 @@ def test_an_old_value_goes_although_its_stamp_is_ahead_of_the_time(town, store):
 
 
 @pytest.mark.slow
+def test_an_old_value_goes_although_the_process_stalls_after_reading_it(town, store, monkeypatch):
+    read = store.deciding_entry
+
+    def read_and_stall(key, timeout_s):
+        entry = read(key, timeout_s)
+        time.sleep(10 * framework_store.APART_S)
+        return entry
+
+    monkeypatch.setattr(store, "deciding_entry", read_and_stall)
+    monkeypatch.setattr(store, "_start_removing", lambda: None)
+    store.set(KEY, "ada", 60)
+    refuse(town)
+    with pytest.raises(Unavailable):
+        store.delete(KEY)
+    serve(town)
+    assert store.get(KEY, None) is None
+
+
+@pytest.mark.slow
 def test_a_retried_delete_keeps_a_value_written_since(town, store):
     store.set(KEY, "ada", 60)
     refuse(town)
