@@ -20,11 +20,12 @@ class World(hostile.World):
     """A friendly world in which n1 leads, and n1 and n2 are the members.
 
     `sent` has the sender, the receiver and each message. `is_lost` selects those that are dropped.
-    The nodes in `overrun` have too little memory.
+    The nodes in `overrun` have too little memory, and those in `full` have used theirs up.
     """
 
     def __init__(self, **options):
         self.sent, self.is_lost, self.overrun = [], lambda *_: False, set()
+        self.full = set()
         super().__init__(0, **options)
         self.is_hostile = False
         self.toggle_link("n1", "n3")
@@ -35,7 +36,9 @@ class World(hostile.World):
         assert self.replica("n1").members == ("n1", "n2")
 
     def restart(self, name):
-        self.host_options["memory"] = RowMemory(is_overrun=lambda: name in self.overrun)
+        self.host_options["memory"] = RowMemory(
+            is_overrun=lambda: name in self.overrun, is_full=lambda: name in self.full
+        )
         super().restart(name)
         outbox = self.nodes[name]._host.outbox
         send = outbox.send
@@ -312,6 +315,19 @@ def test_owners_that_reach_each_other_only_through_another_node_commit_and_take_
     world.sent.clear()
     assert world.call("n4", b"incr", b"a") == 4
     assert not [each for _, _, each in world.sent if isinstance(each, Relayed)]
+
+
+def test_a_full_owner_that_was_reached_through_a_relay_stops_counting_when_it_dies():
+    world = World()
+    world.full.add("n3")
+    world.toggle_link("n1", "n3")
+    world.run_for(5)
+    replication = world.nodes["n1"].sender(16).leader.replication
+    assert replication.is_full
+    world.still_until["n3"] = world.now + 60
+    world.run_for(5)
+    assert not replication.is_full
+    assert world.call("n1", b"rpush", b"list", b"1") == 1
 
 
 def test_an_idle_leader_that_is_no_owner_hands_over_and_drops_its_rows():

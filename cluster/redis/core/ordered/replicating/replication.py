@@ -139,9 +139,12 @@ class Replication:
     @property
     def is_full(self) -> bool:
         """Whether any owner has no memory for more rows."""
-        for each in self.followers.values():
+        for node, each in self.followers.items():
             if each.status and each.status.is_full:
-                return True
+                # Only silence shows that an owner beyond a relay has stopped.
+                is_late = (each.sent_at or inf) + HEARTBEAT_S < self._scheduler.now
+                if node in self._host.reachable or not is_late:
+                    return True
         return self._host.memory.is_full() or self._host.memory.is_overrun()
 
     def lags(self) -> tuple[OwnerLag, ...]:
