@@ -23,17 +23,21 @@ class FollowedMemory:
     def __init__(self, node: NodeContext) -> None:
         self._node: Final = node
         self._room = RowRoom()
-        self._size_bytes = self._told_bytes = 0
+        self._size_bytes = self._told_bytes = self._counted_bytes = 0
         self._due_at = -inf
         self._is_asking = False
         self.view: Final = RowMemory(
             note_use=self._note_use,
             is_full=lambda: self._room.is_full,
             is_overrun=lambda: self._room.is_overrun,
-            room_bytes=lambda: self._room.room_bytes,
+            room_bytes=self._room_bytes,
             size_of=lambda each: dict(self._room.sizes).get(each),
             free_bytes=lambda: self._room.free_bytes,
         )
+
+    def _room_bytes(self) -> int:
+        """Return the reported room, less what the rows have grown by since."""
+        return max(0, self._room.room_bytes + self._counted_bytes - self._size_bytes)
 
     def _note_use(self, size_bytes: int) -> None:
         self._size_bytes = size_bytes
@@ -42,7 +46,7 @@ class FollowedMemory:
 
     def on_room(self, room: RowRoom) -> None:
         """Take the replicator's answer."""
-        self._room, self._is_asking = room, False
+        self._room, self._counted_bytes, self._is_asking = room, self._told_bytes, False
         self._due_at = self._node.environment.now() + FRESH_S
         self._note_use(self._size_bytes)
 

@@ -1,6 +1,6 @@
 """All ordered databases at one node. One that no client of the node has used costs nothing."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from itertools import count
 from math import inf
 from typing import Any, Final
@@ -210,17 +210,20 @@ class OrderedDatabases:
         self._search = self.common.start(self._check_leaders())
 
     def _check_leaders(self) -> Flow[None]:
-        for database in (yield from self._registrations_once_readable()):
+        held = [database for database, log in self._host.logs.items() if log.origin]
+        while True:
+            try:
+                return self._schedule_checks((yield from self.registrations()))
+            except StoreFailedError:  # the register that lacks a majority may be another's
+                self._schedule_checks(held)
+                held.clear()
+                yield from self.common.sleep(CHECK_S[0])
+
+    def _schedule_checks(self, databases: Iterable[int]) -> None:
+        for database in databases:
             owners = self._host.owners(database).everyone
             if database in self.used or self._host.node in owners or not owners:
                 self.sender(database).checks.schedule()
-
-    def _registrations_once_readable(self) -> Flow[dict[int, Registration]]:
-        while True:
-            try:
-                return (yield from self.registrations())
-            except StoreFailedError:  # none can lead until a majority is back
-                yield from self.common.sleep(CHECK_S[0])
 
     def on_store_replies(self, replies: Sequence[Any]) -> None:
         """Take replies of the store."""
@@ -269,7 +272,7 @@ class OrderedDatabases:
             case LogCopy():
                 self._shared.replica(database).on_copy(node, message, relay)
             case LogSurvey():
-                answer = self._shared.replica(database).surveyed(message.number)
+                answer = self._shared.replica(database).surveyed(message)
                 send_by(self._host, relay, node, database, answer)
             case LogSurveyed() if database in self.used:
                 self.used[database].route.search.on_surveyed(node, message, relay)

@@ -163,6 +163,19 @@ async def test_two_of_its_owners_suffice_for_a_database_on_five_nodes(lost):
 
 
 @virtual()
+async def test_owners_choose_a_leader_although_other_registers_lack_a_majority():
+    async with ordered(5, data_dir="disk") as (cluster, connect):
+        owners, _ = roles(cluster)
+        await say(await connect(owners[0]), "SET n 0")
+        for name in cluster.names:
+            cluster.kill(name)
+        for name in owners:
+            await cluster.start(name, seeds=owners, resp="0.0.0.0:6379", data_dir="disk")
+        await trio.sleep(30)
+        assert len(leaders(cluster)) == 1
+
+
+@virtual()
 async def test_a_database_that_all_owners_have_lost_is_refused_until_it_is_flushed():
     """The register survives, since the owners lose only the rows."""
     async with ordered() as (cluster, connect):

@@ -23,7 +23,7 @@ from cluster.redis.core.ordered.log.reports import LogEvent
 from cluster.redis.core.ordered.migration.conversion import Conversion
 from cluster.redis.core.ordered.migration.page_store import PageStore
 from cluster.redis.core.ordered.replicating.replication import Replication
-from cluster.redis.core.ordered.replicating.takeover import Candidate, take_over
+from cluster.redis.core.ordered.replicating.takeover import Candidate, CandidateSearch, take_over
 from cluster.redis.core.ordered.runtime.flows import Flow
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
@@ -81,12 +81,14 @@ class DatabaseLeader:
         shared: SharedLeaderState,
         database: int,
         candidate: Candidate,
+        search: CandidateSearch,
     ) -> None:
         self._scheduler: Final = scheduler
         self._host: Final = host
         self._shared: Final = shared
         self._database: Final = database
         self._candidate: Final = candidate
+        self._search: Final = search
         self._replica: Final = shared.replica(database)
         self.replication: Replication | None = None
         self._successor: NodeId = ""
@@ -227,7 +229,7 @@ class DatabaseLeader:
         candidate, rows, began = self._candidate, RowTable(), host.clock()
         if candidate.registration.old_head and not candidate.registration.members:
             self._conversion = Conversion(self._scheduler, host, replica, candidate)
-            candidate, rows = yield from self._conversion.run(self._waiting)
+            candidate, rows = yield from self._conversion.run(self._search, self._waiting)
         replication = yield from take_over(self._scheduler, host, replica, candidate, rows)
         self.replication = replication
         host.counts.takeovers += 1

@@ -113,9 +113,10 @@ class LogStatus:
 
 @attrs.define
 class LogSurvey:
-    """Asks an owner whether it could lead."""
+    """Asks an owner whether it could lead, and to keep room for a first copy of this size."""
 
     number: int
+    needed_bytes: int = 0
 
 
 @attrs.define

@@ -4,15 +4,15 @@ Invariant: until the register names in-sync owners, the pages are the database. 
 them before that, so after a crash at any step the next leader simply starts again.
 
 1. An owner writes its id into the head, which keeps its old format. That stops any old leader.
-2. It reads the pages. If one is lost or the rows do not fit, it refuses commands and tries again
-   later. Release 0.10.0 can still take the database back.
+2. It reads the pages, and the owners reserve room for the rows. If a page is lost or the rows do
+   not fit, it refuses commands and tries again later. Release 0.10.0 can still take them back.
 3. It takes over (`replicating.takeover`), provided that the register has not changed since step 1.
    From now on, release 0.10.0 refuses the database.
 4. Its first commit copies the rows to a majority of the owners, and names these in the register.
 5. It removes the pages (`page_store`), and then clears `Registration.old_head`.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 import attrs
@@ -24,7 +24,7 @@ from cluster.redis.core.ordered.migration.old_pages import OldRowReader, PageId,
 from cluster.redis.core.ordered.migration.page_store import PageStore
 from cluster.redis.core.ordered.packing import UnpackError
 from cluster.redis.core.ordered.replicating.replica import LogReplica
-from cluster.redis.core.ordered.replicating.takeover import DAMAGE_ROW, Candidate
+from cluster.redis.core.ordered.replicating.takeover import DAMAGE_ROW, Candidate, CandidateSearch
 from cluster.redis.core.ordered.runtime.flows import Flow
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
@@ -71,7 +71,9 @@ class Conversion:
         self._old: Final = old_head_of(candidate.registration.old_head)
         self.term = 0
 
-    def run(self, waiting: dict[NodeId, TransactionBatch]) -> Flow[tuple[Candidate, RowTable]]:
+    def run(
+        self, search: CandidateSearch, waiting: dict[NodeId, TransactionBatch]
+    ) -> Flow[tuple[Candidate, RowTable]]:
         """Do steps 1 and 2; returns what step 3 needs. Raises `StoreFailedError`.
 
         It removes the batches that it refuses from `waiting`.
@@ -84,7 +86,7 @@ class Conversion:
         state = attrs.evolve(before.state, origin=0)
         self._candidate = attrs.evolve(before, state=state, stamp=stamp, registration=registration)
         try:
-            table = yield from self._read_rows()
+            table = yield from self._read_rows(search)
         except _RefusedError as refusal:
             why = str(refusal)
         else:
@@ -99,11 +101,11 @@ class Conversion:
         table.change({HEAD_ROW: self._old.head.written(), DAMAGE_ROW: why.encode()})
         return self._candidate, table
 
-    def _read_rows(self) -> Flow[RowTable]:
+    def _read_rows(self, search: CandidateSearch) -> Flow[RowTable]:
         host, reader, root = self._host, OldRowReader(self._old), self._old.root
         table, rooms, dropped_bytes = reader.table, dict(self._candidate.rooms), 0
         if (needed_bytes := self._replica.measured_bytes.get(root, 0)) > min(rooms.values()):
-            raise _too_large(needed_bytes, rooms)
+            raise self._too_large(needed_bytes, rooms)
         while not reader.is_done:
             try:
                 reader.step((yield from self._load(reader.wanted())))
@@ -122,9 +124,26 @@ class Conversion:
                 host.note_rows(self._database, 0)
             yield from self._scheduler.pause()
         if dropped_bytes:
-            self._replica.measured_bytes = {root: dropped_bytes}
-            raise _too_large(dropped_bytes, rooms)
+            raise self._too_large(dropped_bytes, rooms)
+        if (needed_bytes := table.memory_bytes) >= SMALL_BYTES:
+            # Other databases may have taken the room since the first survey, or be about to.
+            stamp, registration = self._candidate.stamp, self._candidate.registration
+            found = yield from search.choose(stamp, registration, needed_bytes=needed_bytes)
+            if needed_bytes > min(found.rooms.values()):
+                raise self._too_large(needed_bytes, found.rooms)
         return table
+
+    def _too_large(self, needed_bytes: int, rooms: Mapping[NodeId, int]) -> _RefusedError:
+        """Return the refusal, and remember the size so that the pages are not read again."""
+        self._replica.measured_bytes = {self._old.root: needed_bytes}
+        node = min(rooms, key=rooms.__getitem__)
+        needed_mib, room_mib = (needed_bytes >> 20) + 1, rooms[node] >> 20
+        return _RefusedError(
+            f"it cannot be converted, because it needs {needed_mib:,} MiB of memory on each owner "
+            f"and {node} has room for {room_mib:,} MiB. Its data is unchanged. Raise --memory-max "
+            f"and the machine's memory by {needed_mib - room_mib:,} MiB, or go back to release "
+            "0.10.0"
+        )
 
     def _load(self, ids: Sequence[PageId]) -> Flow[dict[PageId, bytes]]:
         """Load pages. A few failures are tolerated, since starting again may take minutes."""
@@ -174,13 +193,3 @@ def _empties(transaction: Transaction) -> bool:
     """Whether a transaction deletes all keys, and not only those with its client's prefixes."""
     names = [words[0].lower() for words in transaction.commands]
     return names == [b"flushdb"] and not transaction.key_prefixes
-
-
-def _too_large(needed_bytes: int, rooms: dict[NodeId, int]) -> _RefusedError:
-    node = min(rooms, key=rooms.__getitem__)
-    needed_mib, room_mib = (needed_bytes >> 20) + 1, rooms[node] >> 20
-    return _RefusedError(
-        f"it cannot be converted, because it needs {needed_mib:,} MiB of memory on each owner and "
-        f"{node} has room for {room_mib:,} MiB. Its data is unchanged. Raise --memory-max and the "
-        f"machine's memory by {needed_mib - room_mib:,} MiB, or go back to release 0.10.0"
-    )

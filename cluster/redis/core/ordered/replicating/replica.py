@@ -16,6 +16,7 @@ from cluster.redis.core.ordered.log.messages import (
     LogAppend,
     LogCopy,
     LogStatus,
+    LogSurvey,
     LogSurveyed,
     request_id,
 )
@@ -123,24 +124,23 @@ class LogReplica:
         has_rows = (is_current and is_saved) or self._retry_at < inf
         return has_rows and has_majority(owners.target, self.members)
 
-    def surveyed(self, number: int) -> LogSurveyed:
-        """Answer a `LogSurvey`."""
+    def surveyed(self, survey: LogSurvey) -> LogSurveyed:
+        """Answer a survey."""
         host, log = self._host, self.log
         if log.apply_some():  # all known commits count when a restored member is judged
             self.scheduler.nudge()
         is_well = not (host.is_degraded() or host.memory.is_overrun() or self.disk_failure)
         abilities = host.may_lead(), is_well, host.has_lua, host.limits.value_max
         term = max(self.promised, log.last.term)
-        room_bytes = host.memory.room_bytes() + self.memory_bytes
         return LogSurveyed(
             term,
             log.origin,
-            number,
+            survey.number,
             log.last,
             log.applied,
             self.is_confirmed,
             abilities,
-            room_bytes,
+            host.reserve_room(self.database, survey.needed_bytes),
         )
 
     # ------------------------------------------------------------------ for any leader

@@ -79,7 +79,7 @@ class CandidateSearch:
         if answer.number == self._number:
             self._answers[node] = answer
             self._ways.setdefault(node, way)
-            self._scheduler.nudge()
+            self._scheduler.nudge_all()  # a conversion waits in its leader's scheduler
 
     def ask_to_lead(self, candidate: Candidate) -> None:
         """Ask the chosen node to take over."""
@@ -87,13 +87,19 @@ class CandidateSearch:
         send_by(self._host, self._ways[candidate.node], candidate.node, self._database, request)
 
     def choose(
-        self, stamp: Stamp, registration: Registration, avoided: NodeId | None, *, is_asked: bool
+        self,
+        stamp: Stamp,
+        registration: Registration,
+        avoided: NodeId | None = None,
+        *,
+        is_asked: bool = False,
+        needed_bytes: int = 0,
     ) -> Flow[Candidate]:
         """Survey the owners. This node comes first if it `is_asked`. Raises `StoreFailedError`."""
         host, owners = self._host, self._host.owners(self._database)
         asked = [*dict.fromkeys((*owners.everyone, *registration.members))]
         self._number, self._answers, self._ways = host.rng.getrandbits(32), {}, {}
-        answers = self._answers
+        answers, survey = self._answers, LogSurvey(self._number, needed_bytes)
 
         def unanswered() -> list[NodeId]:
             return [x for x in asked if x in host.reachable and x not in answers]
@@ -101,17 +107,17 @@ class CandidateSearch:
         for repeats in range(SURVEYS_MAX):
             for node in unanswered():
                 for way in ways_to(host, node) if repeats else [DIRECT]:
-                    send_by(host, way, node, self._database, LogSurvey(self._number))
+                    send_by(host, way, node, self._database, survey)
             yield from self._scheduler.wait_for(lambda: not unanswered(), SURVEY_S)
             if host.node in asked or self._database in host.logs:
-                answers[host.node] = self._replica_of(self._database).surveyed(self._number)
+                answers[host.node] = self._replica_of(self._database).surveyed(survey)
             intact = _intact(registration, answers)
             is_enough = has_majority(owners.current, answers)
             is_certain = not registration.members or any(answers[x].is_confirmed for x in intact)
             if registration.members and not (intact or unanswered()):
                 # After a forced removal, only a former owner may have the rows.
                 asked = [*dict.fromkeys((*asked, *host.reachable))]
-            if not unanswered() or (is_enough and is_certain):
+            if not unanswered() or (is_enough and is_certain and not needed_bytes):
                 break
         if not is_enough:
             absent = ", ".join([each for each in owners.current if each not in answers])

@@ -22,6 +22,9 @@ from cluster.redis.core.ordered.transactions import EventsCommitted, OrderedMess
 WAIT_MIN_S: Final = 0.001
 """Shorter waits are not traced."""
 NOTED_BYTES: Final = 8 * 1024
+RESERVED_S: Final = 5.0
+RESERVED_BYTES_S: Final = 8 << 20
+"""Room for a copy is reserved for that time, plus a second per so many bytes."""
 
 ScriptCall: TypeAlias = Callable[[list[bytes]], Answer]
 ScriptRunner: TypeAlias = Callable[
@@ -137,6 +140,19 @@ class OrderedHost:
     on_events: Callable[[int, EventsCommitted], None] = lambda *_: None
     outbox: OrderedOutbox = attrs.field(factory=OrderedOutbox, init=False)
     _noted_bytes: dict[int, int] = attrs.field(factory=dict, init=False)
+    _reserved: dict[int, tuple[int, float]] = attrs.field(factory=dict, init=False)
+    """By database, the size of a copy that is expected, and until when."""
+
+    def reserve_room(self, database: int, size_bytes: int) -> int:
+        """Return the room for a database, and reserve this much of it unless that is too much."""
+        noted, now = self._noted_bytes, self.clock()
+        room_bytes = self.memory.room_bytes() + noted.get(database, 0)
+        for other, (reserved_bytes, until) in self._reserved.items():
+            if other != database and now < until:
+                room_bytes -= max(0, reserved_bytes - noted.get(other, 0))
+        if 0 < size_bytes <= room_bytes:
+            self._reserved[database] = size_bytes, now + RESERVED_S + size_bytes / RESERVED_BYTES_S
+        return max(0, room_bytes)
 
     def note_rows(self, database: int, size_bytes: int) -> None:
         """Note the memory that a database takes. Small changes are reported later."""

@@ -216,7 +216,9 @@ class LeaderRoute:
 
     def _take_over(self, candidate: Candidate) -> None:
         assert self.leader is None, "a node has one leader of a database at most"
-        leader = DatabaseLeader(self._leading, self._host, self._shared, self._database, candidate)
+        leader = DatabaseLeader(
+            self._leading, self._host, self._shared, self._database, candidate, self.search
+        )
         self._target = _Target(self._host.node, leader)
         self._checks.note_begun()  # the takeover itself shows whether this node can lead
 

@@ -75,7 +75,7 @@ class OldDatabase:
         return {key: page for key, page in found.items() if page}
 
     async def ask(self, line, node="n1"):
-        async with self.cluster.redis_link("c1", tuple) as link:
+        async with self.cluster.redis_link(f"c{self.number}", tuple) as link:
             await link.open(node)
             return await say(link, f"SELECT {self.number}", line)
 
@@ -177,7 +177,7 @@ async def interrupt(old, step, rng, *, is_power_cut):
             await reached.wait()
             await trio.sleep(rng.choice([0, 0.002, 0.01]) * rng.random())
             nursery.cancel_scope.cancel()
-    cluster.network.kill("c1")
+    cluster.network.kill(f"c{old.number}")
     await restart(cluster, cluster.names if is_power_cut else ["n1"], **OPTIONS)
     await old.assert_whole("n2")
     assert await old.ask("GET counter") in (["1"] if answers == [1] else ["1", None])
@@ -282,6 +282,23 @@ async def test_a_database_that_does_not_fit_an_owner_is_kept_and_can_be_exported
     async with memory_cluster(1, **PORT) as old.cluster:
         assert (await run(old.cluster, "import", tmp_path / "backup")).code == 0
         await old.assert_whole()
+
+
+@pytest.mark.parametrize("leaders", [("n1", "n2"), ("n4", "n5")])
+@virtual()
+async def test_databases_that_fit_only_one_at_a_time_are_not_both_converted(leaders):
+    async with empty_cluster() as cluster:
+        await cluster.found(5, **OPTIONS, memory_max_bytes=4 * MIB)
+        databases = [OldDatabase(cluster, x, keys=260, value_bytes=10_000) for x in (16, 17)]
+        for old in databases:
+            await old.store()
+        async with trio.open_nursery() as nursery:
+            for old, node in zip(databases, leaders, strict=True):
+                nursery.start_soon(old.ask, "DBSIZE", node)
+        await trio.sleep(20)
+        (kept,) = [old for old in databases if not registration_of(await old.register()).term]
+        await kept.assert_unchanged()
+        assert "needs 3 MiB of memory on each owner" in str(await kept.ask("DBSIZE"))
 
 
 @pytest.mark.parametrize("eviction", ["lfu", "none"])
