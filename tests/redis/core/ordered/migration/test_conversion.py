@@ -284,21 +284,24 @@ async def test_a_database_that_does_not_fit_an_owner_is_kept_and_can_be_exported
         await old.assert_whole()
 
 
-@pytest.mark.parametrize("leaders", [("n1", "n2"), ("n4", "n5")])
+@pytest.mark.parametrize(("memory_mib", "refused"), [(4, 1), (6, 0)])
 @virtual()
-async def test_databases_that_fit_only_one_at_a_time_are_not_both_converted(leaders):
+async def test_concurrent_conversions_share_the_room_of_an_owner(memory_mib, refused):
     async with empty_cluster() as cluster:
-        await cluster.found(5, **OPTIONS, memory_max_bytes=4 * MIB)
+        await cluster.found(5, **OPTIONS, memory_max_bytes=memory_mib * MIB)
         databases = [OldDatabase(cluster, x, keys=260, value_bytes=10_000) for x in (16, 17)]
         for old in databases:
             await old.store()
         async with trio.open_nursery() as nursery:
-            for old, node in zip(databases, leaders, strict=True):
+            for old, node in zip(databases, ["n4", "n5"], strict=True):
                 nursery.start_soon(old.ask, "DBSIZE", node)
         await trio.sleep(20)
-        (kept,) = [old for old in databases if not registration_of(await old.register()).term]
-        await kept.assert_unchanged()
-        assert "needs 3 MiB of memory on each owner" in str(await kept.ask("DBSIZE"))
+        kept = [old for old in databases if not registration_of(await old.register()).term]
+        assert len(kept) == refused
+        assert cluster.logged("cannot be converted") == bool(refused)
+        for old in kept:
+            await old.assert_unchanged()
+            assert "needs 3 MiB of memory on each owner" in str(await old.ask("DBSIZE"))
 
 
 @pytest.mark.parametrize("eviction", ["lfu", "none"])
