@@ -305,8 +305,8 @@ class Settling(Transacting):
     ) -> float:
         """Wait until the running owners agree on every key, and return the seconds waited.
 
-        It looks at each node's own records, so unlike a read it triggers no repair. Ordered
-        databases are not compared. Report a violation after `timeout` seconds.
+        It looks at each node's own records and logs, so unlike a read it triggers no repair. Report
+        a violation after `timeout` seconds.
         """
         if not timeout > 0:
             raise ScenarioError(
@@ -333,6 +333,8 @@ class Settling(Transacting):
                 return "the ring is not stable"
             members = [each["id"] for each in ring["members"]]
             held = {node: await self._versions_at(node) for node in self.up() if node in members}
+            if not self.key_prefix and (why := await self._why_logs_apart()):  # else not the run's
+                return why
         except ClusterError as error:
             return f"they cannot be compared: {error}"
         shift = partition_shift(len(ring["owners"]))
@@ -341,6 +343,22 @@ class Settling(Transacting):
             if len({held[node].get(key) for node in owners if node in held}) > 1:
                 name = key.decode(errors="backslashreplace").removeprefix(self.key_prefix)
                 return f"{', '.join(owners)} differ in {name!r:.80}"
+        return ""
+
+    async def _why_logs_apart(self) -> str:
+        """Compare the logs' lengths. Only a leader knows if those of equal length differ."""
+        logs = {
+            (node, log["database"]): log
+            for node in self.up()
+            for log in (await self.ask(node, "status"))["logs"]
+        }
+        for (_, database), log in logs.items():
+            owners = [node for node in log["owners"] if node in self.up()]
+            lengths = {logs.get((node, database), {}).get("commits", 0) for node in owners}
+            if len(lengths) > 1 or any(
+                x["entries"] != 0 for x in log["lags"] if x["node"] in owners
+            ):
+                return f"{', '.join(owners)} differ in database {database}"
         return ""
 
     async def _versions_at(self, node: str) -> dict[bytes, bytes]:

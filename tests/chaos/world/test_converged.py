@@ -2,6 +2,7 @@
 
 import pytest
 
+from chaos.clients.ordered import at_rest
 from chaos.history.result import Verdict
 from chaos.history.violation import CONVERGENCE, LIVENESS
 from tests.chaos.kit.playing import play
@@ -68,3 +69,28 @@ def test_only_running_owners_count_and_a_paused_one_is_waited_for():
     [found] = run.violations
     assert (found.property, run.error) == (LIVENESS, "")
     assert "n4 is paused" in found.text
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("case", ["follower is cut off", "leader is cut off", "leader crashes"])
+def test_it_waits_for_the_owners_of_an_ordered_database(case):
+    async def scenario(world):
+        async with world.ordered_client(5) as client:
+            await client.connect("n1")
+            await at_rest.write_watched(client)
+            await world.converged()
+            [log] = (await world.status("n1"))["logs"]
+            followers = [each for each in log["owners"] if each != log["leader"]]
+            with world.isolate(log["leader"] if case == "leader is cut off" else followers[0]):
+                await world.sleep(10)
+                await at_rest.move_to(client, followers[1])
+                await at_rest.write_watched(client)
+                await world.sleep(10)
+                if case == "leader crashes":
+                    await world.crash(log["leader"])
+        assert world.held_rows(log["database"]).differences
+        await world.converged()
+        assert not world.held_rows(log["database"]).differences
+
+    run = play(scenario, nodes=3, options={"resp": "0.0.0.0:6379"})
+    assert run.verdict is Verdict.HELD, (run.error, run.violations)
