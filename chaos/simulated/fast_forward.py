@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
+from chaos.simulated.rows import expiries_ms
 from chaos.simulated.watch import expiries_s, is_idle
 
 if TYPE_CHECKING:
@@ -68,6 +69,8 @@ async def _wait_until_idle(world: "SimulatedWorld") -> None:
 def ttls_left_s(world: "SimulatedWorld") -> Iterator[tuple[bytes, float]]:
     """Yield the keys of all nodes and servers with their remaining TTLs; negative means none."""
     yield from ((key, at_s - world.now_s()) for key, at_s in expiries_s(world.cluster))
+    for life in world.cluster.lives.values():
+        yield from ((key, (ms - life.node.wall_ms()) / 1000) for key, ms in expiries_ms(life))
     for server in world.redis_servers.values():
         for database in server.databases.values():
             yield from ((key, ms / 1000) for key, ms in database.ttls_ms().items())

@@ -11,6 +11,7 @@ from chaos.world.base import HeldRows
 from cluster.core.reserved_keys import DATABASES
 from cluster.redis.core.ordered.changes import apply_chunk
 from cluster.redis.core.ordered.commands import layout
+from cluster.redis.core.ordered.commands.keys import key_in
 from cluster.redis.core.ordered.leading.term import LeaderTerm
 from cluster.redis.core.ordered.log.owners import owners_in
 from cluster.redis.core.ordered.log.stored import StoredLog
@@ -51,6 +52,15 @@ def held_rows(lives: list[Life], database: int) -> HeldRows:
     terms = [term for life in lives if (term := _term_of(life, database))]
     upkeep_at_s = min((term._upkeep_at for term in terms), default=inf)  # noqa: SLF001
     return HeldRows(differences, strangers, [each.hex() for each in _garbage(rows)], upkeep_at_s)
+
+
+def expiries_ms(life: Life) -> Iterator[tuple[bytes, int]]:
+    """Yield the keys with a TTL that a node holds, each with its expiry on the wall clock."""
+    actor = behaviour_of(life, "ordered", OrderedActor)
+    for log in () if actor is None else actor._logs.values():  # noqa: SLF001
+        for key, row in _logged_rows(log).items():
+            if key.startswith(layout.KEY) and (expiry_ms := layout.HEAD.unpack_from(row)[1]):
+                yield key_in(row), expiry_ms
 
 
 def _logged_rows(log: StoredLog) -> dict[bytes, bytes]:

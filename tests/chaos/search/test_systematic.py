@@ -156,6 +156,35 @@ def test_a_pause_outlasts_a_ttl_that_only_the_nodes_know():
     assert "past the TTL of 'token'" in failure.faults[0].text
 
 
+def test_a_pause_outlasts_a_ttl_in_an_ordered_database_of_the_nodes():
+    def read():
+        assert not store.get("token") or store.get("token")
+
+    async def scenario(world):
+        await world.supervisor.redis.load([b"SET token 1 EX 30".split()], "redis:1")  # as a fixture
+        async with world.random_faults("pause"):
+            await world.run_worker(read)
+
+    failure, _ = play_systematically(1, 20, player(scenario, redis=True))
+    assert failure.origin.startswith("AssertionError")
+    assert failure.faults[0].id.startswith("outlast:")
+
+
+def test_the_summary_counts_restarts_after_errors_apart_from_placed_faults():
+    def work():
+        if store.incr("lives") < 3:
+            raise ConnectionError
+
+    async def scenario(world):
+        worker = world.start_worker(lambda: (time.sleep(1), work()), restart_on=OSError)
+        await world.sleep(0.5)
+        world.pause(worker.name).stop()
+        await worker.wait()
+
+    tally = player(scenario, nodes=0, redis=True)(SeedTrial(1)).tally
+    assert "3 faults (restart_on 2, placed by the test 1)" in tally.summary()
+
+
 def calls_in_report(scenario):
     failure = player(scenario, nodes=0, redis=True)(SeedTrial(1))
     lines = "\n".join(SearchFinding(failure, 0).lines())
