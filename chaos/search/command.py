@@ -52,6 +52,10 @@ from cluster.parsing.option_table import add_options, options_of
 from cluster.unix import IS_UNIX
 
 TARGET_FIELDS: Final = ("targets", "url", "token", "tls_ca", "tls_cert", "tls_key", "transport")
+SELECTING: Final = {
+    "targets": "address of any node in the cluster; repeatable; HYPERCACHE_TARGET is ignored",
+    "url": "cluster URL: hypercache[s]://HOST[:PORT],...; HYPERCACHE_URL is ignored",
+}
 INTERFERED: Final = (
     "seed {} failed in parallel with others, but passes alone. If runs share a file or a database, "
     "pass --jobs 1. Otherwise, something outside the simulation decides the result"
@@ -92,7 +96,8 @@ def add_run_parser(commands: "argparse._SubParsersAction[argparse.ArgumentParser
     parser.add_argument("--report", type=Path, metavar="FILE.html", help="write a report")
     add_options(
         parser.add_argument_group("run against existing nodes that were started with --chaos"),
-        [attrs.evolve(each, default=None, unset="none") if each.field == "targets" else each
+        [attrs.evolve(each, default=None, unset="none", help=SELECTING[each.field])
+         if each.field in SELECTING else each
          for each in options_of(ClientOptions) if each.field in TARGET_FIELDS],
     )  # fmt: skip
     parser.add_argument("--json", action="store_true", help="print the result as JSON")

@@ -3,6 +3,7 @@
 import json
 import shlex
 import signal
+import socket
 import subprocess
 import sys
 import tempfile
@@ -351,6 +352,16 @@ def test_an_interrupted_run_keeps_the_files_that_were_asked_for(written, tmp_pat
 def test_options_that_do_not_fit_existing_nodes_are_refused_first(written, flags):
     with patch.object(command, "load", side_effect=AssertionError("the run has begun")):
         assert main(["run", written(HOLDS), *flags]) == 2
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("variable", ["HYPERCACHE_TARGET", "HYPERCACHE_URL"])
+def test_a_variable_alone_selects_no_existing_nodes(written, monkeypatch, variable):
+    with socket.socket() as held:
+        held.bind(("127.0.0.1", 0))
+        scheme = "hypercache://" * (variable == "HYPERCACHE_URL")
+        monkeypatch.setenv(variable, f"{scheme}127.0.0.1:{held.getsockname()[1]}")
+        assert main(["run", written(HOLDS)]) == 0
 
 
 @pytest.mark.parametrize(
