@@ -7,10 +7,11 @@ once all runs are over, since a single run can lack any of them by chance.
 """
 
 import enum
-from collections.abc import Collection, Iterator, Sequence
-from itertools import combinations, filterfalse, groupby, islice, permutations
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from itertools import combinations, groupby, islice, pairwise, permutations
 from typing import Final
 
+from chaos.search.faults import LATE_S_MAX
 from chaos.simulated.workers.descriptions import is_empty, is_failure
 from chaos.simulated.workers.points import IN_SLEEP, NO_PLACE, Point
 
@@ -22,6 +23,8 @@ CONDITIONAL: Final = frozenset({
     "xreadgroup",
 })  # fmt: skip
 """The writes whose empty reply means that they have changed nothing."""
+COUNTING: Final = ("incr", "decr", "hincr", "zincr")
+"""The beginnings of the writes that take a missing key for 0, which their reply does not show."""
 
 Visit = tuple[str, Point]
 
@@ -42,23 +45,22 @@ class Fact(enum.Enum):
     RAN_OUTSIDE = enum.auto()
     """Such a line has made a call outside the random faults."""
     OVERLAPPED = enum.auto()
-    """A worker was alive together with another one, or its threads or tasks took turns."""
+    """Workers, threads or tasks have made their calls at the same time."""
     OVERLAPPED_LATER = enum.auto()
     """Workers were alive together after the random faults."""
     OVERLAPPED_EARLIER = enum.auto()
     TOOK_TURNS = enum.auto()
-    """Two workers have run the code under test, but one had ended before the other started."""
+    """Two workers have run the code under test, but one after the other."""
     USED_SETUP = enum.auto()
     MISSED_SETUP = enum.auto()
-    """A read has found nothing, while no key of the setup was used."""
+    """A call has found nothing or has counted, while no key of the setup was used."""
 
 
 def facts_of(
     points: Sequence[Visit],
     blocks: Sequence[range],
     apart: Collection[tuple[str, str]],
-    *,
-    has_fixture_data: bool,
+    fixture_keys: Mapping[str, bool],
 ) -> Iterator[tuple[Fact, str]]:
     """Yield the facts of a run, each with an example for messages.
 
@@ -66,13 +68,13 @@ def facts_of(
         points: the visits of the run.
         blocks: the indexes of those during random faults. Without any, all calls count as tested.
         apart: the pairs of workers that were never alive together, in both orders.
-        has_fixture_data: whether fixtures have stored keys, which may be meant for other tests.
+        fixture_keys: those that fixtures have stored, and whether each belongs to the setup.
     """
     blocks = blocks or [range(len(points))]
     inside = [visit for block in blocks for visit in points[block.start : block.stop]]
     after = points[blocks[-1].stop :]
     rivals = _rivals(points, apart) & {client for client, _ in inside}
-    if rivals or _has_interleaved(inside):
+    if _has_met(inside, rivals) or _has_interleaved(inside):
         yield Fact.OVERLAPPED, ""
     else:
         yield from islice(_turns(inside), 1)
@@ -86,9 +88,10 @@ def facts_of(
         return
     setup = [point for _, point in points[: points.index(tested[0])] if point.result]
     prepared = [key for point in setup if has_written(point) for key in point.subjects]
+    prepared += filter(fixture_keys.get, fixture_keys)
     answered = [each for each in calls if each.subjects and not is_failure(each.result)]
     misses = [each for each in answered if is_empty(each.result)]
-    has_data = (prepared or has_fixture_data) and not any(_ends(e, calls[0].at_s) for e in setup)
+    has_data = (prepared or fixture_keys) and not any(_ends(e, calls[0].at_s) for e in setup)
     outside = (each for _, each in (*points[: blocks[0].start], *after) if each.result)
     examples = {
         Fact.CALLED: calls,
@@ -102,8 +105,18 @@ def facts_of(
         yield from ((fact, _text(each)) for each in islice(matches, 1))
     if not {key for point in calls for key in point.subjects}.isdisjoint(prepared):
         yield Fact.USED_SETUP, ""
-    elif prepared and (miss := next(filterfalse(is_write, misses), None)):
+    elif prepared and (miss := min(_blind_calls(answered, setup), key=is_write, default=None)):
         yield Fact.MISSED_SETUP, f"it writes {prepared[0]}, but they get {_text(miss)}"
+
+
+def _blind_calls(calls: Sequence[Point], setup: Sequence[Point]) -> Iterator[Point]:
+    """Yield the calls that find no value to depend on. They may change one that the setup reads."""
+    read = {key for point in setup for key in point.subjects}
+    for each in calls:
+        has_missed = is_empty(each.result) and not has_written(each) and each.request != "add"
+        is_related = is_write(each) and not read.isdisjoint(each.subjects)
+        if (has_missed or each.request.startswith(COUNTING)) and not is_related:
+            yield each
 
 
 def _ends(point: Point, by_s: float) -> bool:
@@ -115,6 +128,12 @@ def _ends(point: Point, by_s: float) -> bool:
 def _rivals(visits: Sequence[Visit], apart: Collection[tuple[str, str]]) -> set[str]:
     clients = {client for client, point in visits if point.moment != IN_SLEEP}
     return {pair[0] for pair in permutations(clients, 2) if pair not in apart}
+
+
+def _has_met(visits: Sequence[Visit], rivals: Collection[str]) -> bool:
+    """Whether only their start delays have kept the calls of two workers apart."""
+    calls = [(client, e.at_s) for client, e in visits if client in rivals and e.moment != IN_SLEEP]
+    return any(a != b and b_s - a_s <= LATE_S_MAX for (a, a_s), (b, b_s) in pairwise(calls))
 
 
 def _has_interleaved(visits: Sequence[Visit]) -> bool:

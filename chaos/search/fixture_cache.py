@@ -6,10 +6,12 @@ cluster when the run starts. That is how a session from `admin_client` reaches t
 
 import threading
 from collections.abc import Callable
+from contextvars import ContextVar
 from typing import Any, Final
 
 import pytest
 
+from chaos.simulated.workers.descriptions import key_text
 from chaos.simulated.workers.patches import Patches, current_process
 from chaos.simulated.workers.points import point_here
 from chaos.simulated.world import SimulatedWorld
@@ -31,6 +33,8 @@ from cluster.core.types import Level
 STAMP: Final = (1).to_bytes(STAMP_BYTES, "big")
 WRITE_S: Final = 30.0
 USE_A_WORKER: Final = "Do it in the test, with `await world.run_worker(function)`"
+IS_REQUESTED: Final = ContextVar("is_requested", default=False)
+"""Whether the running fixture is a parameter of the test. Others may serve only other tests."""
 
 
 class FixtureCache:
@@ -39,6 +43,7 @@ class FixtureCache:
     def __init__(self, patches: Patches) -> None:
         self._values: Final = dict[bytes, tuple[bytes, int]]()
         """The body and the TTL in milliseconds of each key."""
+        self._requested: Final = set[bytes]()
         self._has_run = False
         thread = threading.current_thread()
 
@@ -59,7 +64,8 @@ class FixtureCache:
         """Write the values to the simulated cluster."""
         self._has_run = True
         if self._values:
-            world.supervisor.simulation.has_fixture_data = True
+            keys = {key_text(key): key in self._requested for key in self._values}
+            world.supervisor.simulation.fixture_keys |= keys
             async with world.cluster.client_at("fixtures") as cache:
                 driver = cache._driver  # noqa: SLF001 - the values are encoded already
                 for key, (body, ttl_ms) in self._values.items():
@@ -86,6 +92,8 @@ class FixtureCache:
             if self._has_run and name != "delete" and not point_here("").library:
                 pytest.fail(f"the simulated cache cannot be read after the run. {USE_A_WORKER}")
             return found
+        if IS_REQUESTED.get():
+            self._requested.add(key)
         if isinstance(operation, DeleteOperation):
             self._values.pop(key, None)
             return STAMP

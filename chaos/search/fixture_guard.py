@@ -15,8 +15,10 @@ from functools import partial
 from typing import Any, Final
 
 import pytest
+from _pytest.skipping import evaluate_skip_marks
 
 from actors.testing import postponed_signals
+from chaos.search.fixture_cache import IS_REQUESTED
 from chaos.search.fixture_redis import FixtureRedis
 from chaos.simulated.workers.boundary import Fixtures
 from chaos.simulated.workers.connections import guard_connections
@@ -102,24 +104,41 @@ def pytest_fixture_setup(
     if request.scope == "function":
         if guard:
             guard.end_with_test()
-        yield
+        with IS_REQUESTED.set(
+            bool(guard) and request.fixturename in _fixtures(request.node).argnames
+        ):
+            yield
     elif guard and not _serves_ordinary_test(fixturedef, request):
         yield from _guard_wide_fixture(guard, fixturedef, request)
     else:
-        before = {*threading.enumerate()}
+        before, teardown = {*threading.enumerate()}, Patches()
+        request.addfinalizer(teardown.close)  # the teardown may happen during a simulated test
         with Patches() as patches:
             patches.set(Fixtures, "current", None)
             yield
+        request.addfinalizer(partial(teardown.set, Fixtures, "current", None))
         Fixtures.foreign_threads.update({*threading.enumerate()} - before)
 
 
 def _serves_ordinary_test(fixture: object, request: pytest.FixtureRequest) -> bool:
     return any(
-        fixture in item._fixtureinfo.name2fixturedefs.get(request.fixturename or "", ())  # noqa: SLF001 - names are ambiguous
+        fixture in _fixtures(item).name2fixturedefs.get(request.fixturename or "", ())
+        and not _is_skipped(item)
         for item in request.session.items
         if isinstance(item, pytest.Function) and request.node in item.listchain()
         if not hasattr(item.function, "hypercache_search")
     )
+
+
+def _fixtures(item: pytest.Function) -> Any:
+    return item._fixtureinfo  # noqa: SLF001 - `fixturenames` is ambiguous
+
+
+def _is_skipped(item: pytest.Item) -> bool:
+    try:
+        return evaluate_skip_marks(item) is not None
+    except pytest.fail.Exception, TypeError:  # pytest reports an invalid mark, and runs no fixture
+        return True
 
 
 def _guard_wide_fixture(

@@ -12,7 +12,8 @@ from typing import Any, Final
 import pytest
 
 from chaos.errors import NotPossible
-from chaos.search.fixture_cache import USE_A_WORKER
+from chaos.search.fixture_cache import IS_REQUESTED, USE_A_WORKER
+from chaos.simulated.workers.descriptions import key_text
 from chaos.simulated.workers.points import point_here
 from chaos.simulated.workers.redis.addresses import Addresses, server_of
 from chaos.simulated.workers.redis.commands import SentCommand
@@ -48,6 +49,7 @@ class FixtureRedis:
         """By server, database and key."""
         self._writes: Final = list[tuple[str, bytes, Sequence[bytes]]]()
         """Each with its address and database."""
+        self._requested: Final = set[bytes]()
 
     def connect(self) -> RedisEndpoint:
         """Return a new connection."""
@@ -56,7 +58,10 @@ class FixtureRedis:
     async def copy_to(self, world: SimulatedWorld) -> None:
         """Repeat the writes on the simulated Redis."""
         self.has_run = True
-        world.supervisor.simulation.has_fixture_data |= any(e.body for e in self._cells.values())
+        keys = (key for (_, _, key), cell in self._cells.items() if cell.body)
+        world.supervisor.simulation.fixture_keys |= {
+            key_text(e): e in self._requested for e in keys
+        }
         self._cells.clear()
         for address, writes in groupby(self._writes, key=lambda each: each[0]):
             assert world.supervisor.redis is not None, "the test has redis=True"
@@ -95,6 +100,8 @@ class FixtureRedis:
         for key, call in row.calls_of(command.words):
             empty = KeyCell(None, 0, int(time.time() * MS_PER_S), VALUE_MAX)  # noqa: TID251 - simulated
             cell = self._cells.setdefault((server, database, key), empty)
+            if command.is_write and IS_REQUESTED.get():
+                self._requested.add(key)
             answers += execute([call], cell).answers
         if row.join is Join.SUM:
             return sum(answers)

@@ -130,8 +130,7 @@ class Observer:
         together = {pair for names in self._alive_together for pair in permutations(names, 2)}
         apart = {*permutations(supervisor.workers, 2)} - together
         blocks = self._faults.blocks if len(points) < POINTS_KEPT else ()
-        has_data = supervisor.simulation.has_fixture_data
-        examples = dict(facts_of(points, blocks, apart, has_fixture_data=has_data))
+        examples = dict(facts_of(points, blocks, apart, supervisor.simulation.fixture_keys))
         examples.update((Fact.HAD_FAULT, each.text) for each in run.events if _is_fault(each))
         return Tally(
             seeds=1,

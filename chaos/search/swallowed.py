@@ -13,11 +13,11 @@ import logging
 import re
 import sys
 import traceback
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from functools import lru_cache
+from functools import lru_cache, partial
 from inspect import CO_COROUTINE
-from itertools import takewhile
+from itertools import islice, takewhile
 from operator import attrgetter
 from types import CodeType, FrameType, TracebackType
 from typing import Any, Final
@@ -42,6 +42,7 @@ LOGGING: Final = (
     *attrgetter("info", "warning", "error", "critical", "exception")(logger),
 )
 """Without `debug`, with which libraries log anything that a handler does."""
+LOGGERS: Final = ("chaos.", "logging", "loguru", "traceback")
 RAISING_AGAIN: Final = ("chaos.", "outcome.", "trio.")
 """The packages that catch an error only to report it."""
 TOOL_IDS: Final = (4, 3, sys.monitoring.OPTIMIZER_ID)
@@ -77,7 +78,9 @@ class ErrorTracer:
     def _on_raise(self, _code: object, _offset: int, error: BaseException) -> None:
         frame = sys._getframe(1)  # noqa: SLF001 - documented
         if is_own(frame) and is_application():
-            self._forget(error.__cause__)
+            if self._errors:  # a fault may also cut a handler short before it logs
+                for each in islice(_origins(error), ERRORS_KEPT):
+                    self._forget(each)
             self._note(frame, error)
 
     def _note(self, frame: FrameType, error: BaseException) -> None:
@@ -93,19 +96,30 @@ class ErrorTracer:
             self._unwound.add((id(error), sys._getframe(1)))  # noqa: SLF001 - documented
 
     def _print(self, _: Process, show: Callable[..., None], /, *args: Any, **kwargs: Any) -> None:
-        self._on_log()
+        self._forget_logged(args)
         show(*args, **kwargs)
 
     def _on_log(self, *_: object) -> None:
-        """Forget the error that is being handled, unless only a framework is logging it."""
+        self._forget_logged(sys._getframe(1).f_locals.values())  # noqa: SLF001 - documented
+
+    def _forget_logged(self, arguments: Sequence[object]) -> None:
+        """Forget the errors that are being handled or shown, unless only a framework logs them."""
+        if not self._errors:
+            return
+        stack = [frame for frame, _ in traceback.walk_stack(sys._getframe(1))]  # noqa: SLF001 - documented
         if (error := sys.exception()) is not None and error.__traceback__:
             catcher = error.__traceback__.tb_frame
-            stack = (frame for frame, _ in traceback.walk_stack(sys._getframe()))  # noqa: SLF001 - documented
             if any(map(is_own, (catcher, *takewhile(lambda each: each is not catcher, stack)))):
                 self._forget(error)
+        callers = (
+            each for each in stack if not each.f_globals.get("__name__", "").startswith(LOGGERS)
+        )
+        if any(map(is_own, islice(callers, 1))):
+            for error in filter(partial(_is_shown, arguments), [*self._errors.values()]):
+                self._forget(error)
 
-    def _forget(self, error: BaseException | None) -> None:
-        if error is not None and not isinstance(error, AssertionError):
+    def _forget(self, error: BaseException) -> None:
+        if not isinstance(error, AssertionError):
             self._errors = {key: each for key, each in self._errors.items() if each is not error}
 
     def swallowed(self, reported: BaseException | None) -> Iterator[Mistake]:
@@ -127,6 +141,21 @@ class ErrorTracer:
             return False
         is_kept_by_task = (id(error), frame) in self._unwound
         return isinstance(error, AssertionError) or bool(BROAD & names) or is_kept_by_task
+
+
+def _origins(error: BaseException) -> Iterator[BaseException]:
+    while (origin := error.__cause__ or error.__context__) is not None:
+        yield (error := origin)
+
+
+def _is_shown(value: object, error: BaseException, depth: int = 3) -> bool:
+    """Whether a value contains an error or its message. No code of the application may run."""
+    if type(value) is str:
+        return bool(str(error)) and str(error) in value
+    items: Any = value.values() if type(value) is dict else value
+    if depth and type(value) in (dict, list, tuple):
+        return any(_is_shown(each, error, depth - 1) for each in items)
+    return value is error
 
 
 def _is_named(error: BaseException, names: set[str]) -> bool:

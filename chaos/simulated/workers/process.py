@@ -78,7 +78,7 @@ class Simulation(OutsideRules):
         escapes: the first distinct real services and threads that workers have used undeclared.
         unread: the threads' futures that nobody has read, with their process and kind of work.
         blockers: for the PostgreSQL process of each waiting worker, those that block it.
-        has_fixture_data: whether fixtures have stored keys for the run.
+        fixture_keys: those that fixtures have stored, and whether the test has named that fixture.
         pauses: the number of worker pauses in progress.
         on_point: may inject a fault at a point, and returns whether it did.
         start_delay_s: varies the order in which workers start.
@@ -94,7 +94,7 @@ class Simulation(OutsideRules):
     escapes: list[Escape] = attrs.field(factory=list)
     unread: dict[Any, tuple["Process", str]] = attrs.field(factory=dict)
     blockers: dict[int, list[int]] = attrs.field(factory=dict)
-    has_fixture_data: bool = False
+    fixture_keys: dict[str, bool] = attrs.field(factory=dict)
     pauses: int = 0
     on_point: Callable[[str, Point], bool] | None = None
     start_delay_s: Callable[[str], float] | None = None

@@ -108,6 +108,38 @@ async def test_key_of_a_fixture_is_misspelt(world, coupon):
 
 
 @quick
+async def test_key_of_a_fixture_is_misspelt_and_another_is_written(world, coupon):
+    """it writes 'coupon:7', but they get `GET coupon-7 -> nil`"""
+    async with world.random_faults():
+        await world.run_workers(lambda: (count(), redeem("coupon-7")))
+
+
+@quick
+async def test_counter_is_misspelt(world):
+    """but they get `DECRBY view 1 -> -1`"""
+
+    def work():
+        with suppress(redis.RedisError):
+            store.decr("view")
+
+    await race(world, work)
+
+
+@quick
+async def test_queue_is_misspelt(world):
+    """it writes 'jobs', but they get `LPOP job -> nil`"""
+
+    def work():
+        with suppress(redis.RedisError):
+            store.set("heartbeat", 1)
+            store.lpop("job")
+
+    await world.run_worker(store.rpush, "jobs", 1)
+    async with world.random_faults():
+        await world.run_workers(work)
+
+
+@quick
 async def test_database_differs(world):
     """same keys and database"""
     await race(world, redeem, "coupon:7", redis.from_url(f"{URL}/1"))
@@ -133,6 +165,14 @@ async def test_different_workers_run_in_turn(world):
     async with world.random_faults():
         for function in (count, redeem):
             await world.start_worker(function).wait()
+
+
+@quick
+async def test_second_worker_comes_too_late(world):
+    """c1 and c2 ran in turn"""
+    async with world.random_faults():
+        for worker in [world.start_worker(lambda s=s: (time.sleep(s), count())) for s in (0, 120)]:
+            await worker.wait()
 
 
 @quick
@@ -226,7 +266,8 @@ async def test_fallback_hides_an_error(world):
             return store.get("views") + 1
         except Exception:  # noqa: BLE001
             logging.getLogger().debug("a miss")
-            return 0
+        logging.getLogger().warning("the price is %s", 0)
+        return 0
 
     await race(world, price)
 
@@ -393,6 +434,57 @@ async def test_a_bad_event_is_logged_and_set_aside(world, log):
     async with world.random_faults("pause"):
         await world.run_workers(consume)
     assert await world.run_worker(store.llen, "events:dead") == 2
+
+
+@pytest.mark.parametrize(
+    "log",
+    [
+        lambda error: logging.getLogger().error("failed", exc_info=error),
+        lambda error: logging.getLogger().error("failed: %s", [error]),
+        lambda error: logger.warning(f"failed: {error}"),
+        lambda error: traceback.print_exception(error),  # noqa: PLW0108 - the application calls it
+    ],
+    ids=["exc_info", "argument", "text", "traceback"],
+)
+@quick
+async def test_an_error_is_logged_after_it_was_caught(world, log):
+    async def job():
+        len(None)
+
+    async def work():
+        log(*await asyncio.gather(job(), return_exceptions=True))
+
+    await race(world, lambda: (count(), asyncio.run(work())))
+
+
+@pytest.mark.usefixtures("coupon")
+@quick
+async def test_a_fixture_stores_a_key_for_other_tests(world):
+    async with world.random_faults():
+        await world.run_workers(lambda: (count(), redeem("coupon:8")))
+
+
+@quick
+async def test_a_version_that_the_setup_has_read_is_raised(world):
+    await world.run_worker(lambda: store.set(f"page:{store.get('views')}", 1))
+    async with world.random_faults():
+        await world.run_workers(count)
+
+
+@pytest.mark.parametrize("fault", ["crash", "lose_replies"])
+@chaos.test(**settings | {"systematic_runs": 8})
+async def test_a_fault_strikes_before_the_handler_logs(world, fault):
+    def consume():
+        with suppress(redis.RedisError):
+            try:
+                store.incrby("total", (store.getdel("coupon:7") or 0) + 0)
+            except Exception:
+                store.rpush("events:dead", 1)
+                logging.getLogger().exception("a bad event")
+
+    await world.run_worker(store.set, "coupon:7", 1)
+    async with world.random_faults(fault):
+        await world.run_worker(consume)
 
 
 @quick

@@ -94,3 +94,54 @@ def test_ordinary_tests_notice_nothing(order, summary, tmp_path, monkeypatch):
         out = run_pytest(tmp_path, "-rA", *(f"test_app.py::test_{name}" for name in order))
     assert (summary in out, "PASSED test_app.py::test_ordinary" in out) == (True, True), out
     assert (tmp_path / "notes").read_text() == "conftest\nsetup True True\nteardown True\n"
+
+
+SHARED_FIXTURE = """
+@pytest.fixture(scope="module", params=PARAMS)
+def database():
+    note(f"setup {reaches_the_real_port()}")
+    yield
+    note(f"teardown {reaches_the_real_port()}")
+"""
+USERS = """
+import pytest, redis, chaos
+from conftest import REDIS
+
+{}
+def test_ordinary(database): ...
+
+{}
+@chaos.test(redis=True, seeds=1)
+async def test_simulated(world, database):
+    await world.run_worker(redis.Redis(*REDIS).incr, "hits")
+"""
+
+
+@pytest.mark.parametrize(
+    ("marks", "order", "params", "summary", "is_real"),
+    [
+        (["", "@pytest.mark.skip"], ["ordinary", "simulated"], [1], "1 passed, 1 skipped in", True),
+        (["", ""], ["simulated", "ordinary"], [1, 2], "4 passed in", True),
+        (
+            ["@pytest.mark.skip", ""],
+            ["ordinary", "simulated"],
+            [1],
+            "1 passed, 1 skipped in",
+            False,
+        ),
+    ],
+    ids=["simulated test is skipped", "parameter changes", "ordinary test is skipped"],
+)
+def test_a_fixture_is_real_from_setup_to_teardown_only_if_an_ordinary_test_runs(
+    marks, order, params, summary, is_real, tmp_path
+):
+    helpers = CONFTEST.partition("@pytest.fixture")[0].replace('get("k")', "flushall()")
+    with socket.socket() as held:
+        held.bind(("127.0.0.1", 0))
+        constants = f"REDIS, PARAMS = {held.getsockname()}, {params}"
+        (tmp_path / "conftest.py").write_text(constants + helpers + SHARED_FIXTURE)
+        (tmp_path / "test_app.py").write_text(USERS.format(*marks))
+        out = run_pytest(tmp_path, *(f"test_app.py::test_{name}" for name in order))
+    assert summary in out, out
+    expected = ["conftest", *[f"setup {is_real}", f"teardown {is_real}"] * len(params)]
+    assert (tmp_path / "notes").read_text().splitlines() == expected
