@@ -24,7 +24,7 @@ CONDITIONAL: Final = frozenset({
 })  # fmt: skip
 """The writes whose empty reply means that they have changed nothing."""
 COUNTING: Final = ("incr", "decr", "hincr", "zincr")
-"""The beginnings of the writes that take a missing key for 0, which their reply does not show."""
+"""The beginnings of the writes that take a missing key for 0. Counting up from there is normal."""
 
 Visit = tuple[str, Point]
 
@@ -45,7 +45,9 @@ class Fact(enum.Enum):
     RAN_OUTSIDE = enum.auto()
     """Such a line has made a call outside the random faults."""
     OVERLAPPED = enum.auto()
-    """Workers, threads or tasks have made their calls at the same time."""
+    """A worker was alive together with another one, or its threads or tasks took turns."""
+    MET = enum.auto()
+    """They have also made their calls at the same time."""
     OVERLAPPED_LATER = enum.auto()
     """Workers were alive together after the random faults."""
     OVERLAPPED_EARLIER = enum.auto()
@@ -53,7 +55,7 @@ class Fact(enum.Enum):
     """Two workers have run the code under test, but one after the other."""
     USED_SETUP = enum.auto()
     MISSED_SETUP = enum.auto()
-    """A call has found nothing or has counted, while no key of the setup was used."""
+    """A call has found nothing or counted below 0, while no key of the setup was used."""
 
 
 def facts_of(
@@ -74,8 +76,11 @@ def facts_of(
     inside = [visit for block in blocks for visit in points[block.start : block.stop]]
     after = points[blocks[-1].stop :]
     rivals = _rivals(points, apart) & {client for client, _ in inside}
-    if _has_met(inside, rivals) or _has_interleaved(inside):
+    has_met = _has_met(inside, rivals) or _has_interleaved(inside)
+    if rivals or has_met:
         yield Fact.OVERLAPPED, ""
+    if has_met:
+        yield Fact.MET, ""
     else:
         yield from islice(_turns(inside), 1)
     if _rivals(after, apart):
@@ -115,7 +120,8 @@ def _blind_calls(calls: Sequence[Point], setup: Sequence[Point]) -> Iterator[Poi
     for each in calls:
         has_missed = is_empty(each.result) and not has_written(each) and each.request != "add"
         is_related = is_write(each) and not read.isdisjoint(each.subjects)
-        if (has_missed or each.request.startswith(COUNTING)) and not is_related:
+        is_negative = each.request.startswith(COUNTING) and "-" in each.result
+        if (has_missed or is_negative) and not is_related:
             yield each
 
 

@@ -73,7 +73,7 @@ def doubts_of_search(tally: Tally) -> Iterator[tuple[PassDoubt | None, str]]:
     facts = tally.examples
     if tally.workers and (why := _why_no_writes(tally)):
         yield PassDoubt.NO_WRITES, why
-    elif tally.has_random_faults and Fact.TOOK_TURNS in facts and Fact.OVERLAPPED not in facts:
+    elif tally.has_random_faults and Fact.TOOK_TURNS in facts and Fact.MET not in facts:
         advice = "Use `run_workers`, or call `start_worker` for each before you wait for any."
         yield PassDoubt.NO_OVERLAP, f"workers {facts[Fact.TOOK_TURNS]} ran in turn. {advice}"
     if Fact.MISSED_SETUP in facts and Fact.USED_SETUP not in facts:

@@ -465,10 +465,10 @@ async def test_a_fixture_stores_a_key_for_other_tests(world):
 
 
 @quick
-async def test_a_version_that_the_setup_has_read_is_raised(world):
-    await world.run_worker(lambda: store.set(f"page:{store.get('views')}", 1))
-    async with world.random_faults():
-        await world.run_workers(count)
+async def test_a_version_that_the_setup_has_read_is_deleted(world):
+    await world.run_worker(lambda: store.set(f"page:{store.get('version')}", 1))
+    async with world.random_faults("pause"):
+        await world.run_workers(lambda: (count(), store.delete("version")))
 
 
 @pytest.mark.parametrize("fault", ["crash", "lose_replies"])
