@@ -7,7 +7,6 @@ import pytest
 
 from chaos.history.violation import (
     DURABILITY,
-    LIVENESS,
     OWNERS_ONLY,
     PLANNED_MOVES,
     PLANNED_SHARES,
@@ -34,7 +33,7 @@ pytestmark = pytest.mark.nightly
         (bugs.one_table_is_asked, "writes_miss_the_target", {REGULAR_READS}),
         (bugs.any_epoch_is_answered, "old_ring_goes_on", {DURABILITY}),
         (bugs.pulls_count_for_ever, "cancelled_and_again", {DURABILITY}),
-        (left_out.who_starts_reads_first, "voter_restarts", {LIVENESS}),
+        (left_out.who_starts_reads_first, "voter_restarts", {PLANNED_MOVES}),
         (left_out.what_was_accepted_is_completed, "proposer_ends", {PLANNED_SHARES}),
         (left_out.the_latest_ring_is_proposed, "proposer_ends", {PLANNED_SHARES}),
     ],
