@@ -100,7 +100,7 @@ class ErrorTracer:
         show(*args, **kwargs)
 
     def _on_log(self, *_: object) -> None:
-        self._forget_logged(sys._getframe(1).f_locals.values())  # noqa: SLF001 - documented
+        self._forget_logged([*sys._getframe(1).f_locals.values()])  # noqa: SLF001 - documented
 
     def _forget_logged(self, arguments: Sequence[object]) -> None:
         """Forget the errors that are being handled or shown, unless only a framework logs them."""
