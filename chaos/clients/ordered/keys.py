@@ -11,7 +11,8 @@
   sorts the members. In a bitmap, each has a byte that `SETBIT` or `BITFIELD INCRBY` turns to 1.
 * The keys of a **group** have one writer, which overwrites them by `MSET` and deletes them in the
   end. It never writes them again after an error. So the order of the writes is known, and each
-  value stands for all writes up to it.
+  value stands for all writes up to it. A group of one ends by its expiry. Half of these are fields
+  of the hash `FIELDS`, whose earlier writes set expiries that must never take effect.
 """
 
 import json
@@ -31,6 +32,8 @@ TASKS: Final = "tasks"
 ENTRIES: Final = "entries"
 """The same for streams that a consumer group reads. The first push creates the group."""
 UNACKED: Final = "unacked"
+FIELDS: Final = "fields"
+FAR_S: Final = 10**8
 APPENDS_MAX: Final = 16
 """Appends after which a new key takes the place of an old one, so that reads stay short."""
 GROUPS_READ: Final = 4
@@ -79,7 +82,14 @@ class KeyGroup:
     """Keys that are written together, and the values that were sent so far; see the module."""
 
     keys: list[str]
+    is_field: bool = False
     written: list[str] = attrs.field(factory=list)
+
+    def expiring(self, ms: int) -> Command:
+        """Return the command that lets its only key or field expire."""
+        if self.is_field:
+            return ["HPEXPIRE", FIELDS, ms, "FIELDS", 1, *self.keys]
+        return ["PEXPIRE", *self.keys, ms]
 
     def elements_of(self, key: str, value: str | None) -> tuple[str, ...]:
         """Return the writes that a value stands for. Nobody reads before the first has ended."""
@@ -255,14 +265,23 @@ class OrderedKeys:
     def new_group(self, size: int) -> KeyGroup:
         """Return keys that were never used."""
         self._groups_made += 1
-        return KeyGroup([f"{letter}-group-{self._groups_made}" for letter in "amz"[:size]])
+        keys = [f"{letter}-group-{self._groups_made}" for letter in "amz"[:size]]
+        return KeyGroup(keys, is_field=size == 1 and self._groups_made % 2 == 1)
 
     def overwrite(self, group: KeyGroup, value: str, padding: int = 0) -> Piece:
         """Write all keys of a group; `GONE` deletes them."""
         group.written.append(value)
         words = [word for key in group.keys for word in (key, value + PADDING * padding)]
-        command = ["DEL", *group.keys] if value == GONE else ["MSET", *words]
-        return Piece([command], [self.step(Verb.APPEND, k, f"{value}/{k}") for k in group.keys])
+        commands: list[Command] = [["DEL", *group.keys] if value == GONE else ["MSET", *words]]
+        if group.is_field:
+            plain: Command = ["HSET", FIELDS, *words, "kept", 1]  # so the hash outlives its groups
+            ways: list[list[Command]] = [
+                [plain, group.expiring(1), plain],
+                [["HSETEX", FIELDS, "EX", FAR_S, "FIELDS", 1, *words]],
+                [plain, group.expiring(1), ["HPERSIST", FIELDS, "FIELDS", 1, *group.keys]],
+            ]
+            commands = ways[len(group.written) % len(ways)]
+        return Piece(commands, [self.step(Verb.APPEND, k, f"{value}/{k}") for k in group.keys])
 
     def read_group(self, group: KeyGroup) -> Piece:
         """Read all keys of a group."""
@@ -270,7 +289,10 @@ class OrderedKeys:
         def elements_of(key: str, value: str | None) -> tuple[str, ...]:
             return () if value is None and self.may_lose else group.elements_of(key, value)
 
-        return self._read_values(group.keys, elements_of)
+        read = self._read_values(group.keys, elements_of)
+        if group.is_field:
+            return attrs.evolve(read, commands=[["HGET", FIELDS, *group.keys]])
+        return read
 
     # ------------------------------------------------------------------ queues
 

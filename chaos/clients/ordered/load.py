@@ -220,10 +220,12 @@ class OrderedWorker:
         write = self._keys.overwrite(group, value, self._padding())
         expires = ends and len(group.keys) == 1
         if expires:
-            write = Piece([["PEXPIRE", *group.keys, self._rng.randint(1, 500)]], write.steps)
+            write = Piece([group.expiring(self._rng.randint(1, 500))], write.steps)
         done = await self._client.send(self._in_any_way(write))
         if done.is_ok and expires:
             done.outcome = OperationOutcome.UNKNOWN  # it takes effect at some later time
+            self._keys.groups.remove(group)
+            self._keys.groups.append(group)  # so that it is read while it expires
         elif done.is_ok and not ends:
             self._own_group = group
             if len(group.written) == 1:  # others may read it from its first write on

@@ -9,8 +9,10 @@ import msgpack
 
 from chaos.world import ordered
 from cluster.redis.core.ordered.answers.ahead import HeldAnswers
-from cluster.redis.core.ordered.commands import combinations
+from cluster.redis.core.ordered.commands import combinations, expiring_hash
 from cluster.redis.core.ordered.commands.collection import RowCollection
+from cluster.redis.core.ordered.commands.expiring_hash import ExpiringHash
+from cluster.redis.core.ordered.commands.layout import FIELD_EXPIRY_MS_MAX
 from cluster.redis.core.ordered.confirmations import PopConfirmations
 from cluster.redis.core.ordered.head import Head
 from cluster.redis.core.ordered.inspecting import Inspections
@@ -129,6 +131,28 @@ def clients_never_leave():
 def stores_leave_out_a_member():
     store = combinations._store
     return patch.object(combinations, "_store", lambda *given: store(*given[:3], given[3][1:]))
+
+
+def fields_expire_together():
+    def expire(self, _, expire=ExpiringHash.expire):
+        return expire(self, FIELD_EXPIRY_MS_MAX)
+
+    return patch.object(ExpiringHash, "expire", expire)
+
+
+@contextmanager
+def upkeep_revives_expired_fields():
+    """It deletes their expiries, but not their values."""
+
+    def delete_expiries(self, expiries):
+        for each in expiries.items():
+            self._rows.change_many(dict.fromkeys(self._expiry_keys(*each)))
+
+    with (
+        patch.object(ExpiringHash, "_delete_expiries", delete_expiries),
+        patch.object(expiring_hash, "RECLAIMED_AT_ONCE", 0),
+    ):
+        yield
 
 
 def loading_hides_a_write():

@@ -40,6 +40,14 @@ async def long_transactions(world):
         await world.sleep(3)
 
 
+async def clocks_go_back(world):
+    async with world.transactions(**LOAD | {"rate": 150}, mix={"group": 1, "transaction": 3}):
+        for _ in range(60):
+            with during(*(world.jump(node, 500) for node in world.nodes)):
+                await world.sleep(0.05)
+            await world.sleep(0.05)
+
+
 async def backups(world):
     async with world.transactions(**LOAD, backup_s=0.1):
         await world.sleep(4)
@@ -175,6 +183,8 @@ def play(faults, seed):
         (bugs.nobody_is_woken, calm, QUEUES),
         (bugs.clients_never_leave, calm, QUEUES),
         (bugs.stores_leave_out_a_member, moves, SERIALIZABLE),
+        (bugs.fields_expire_together, clocks_go_back, SERIALIZABLE),
+        (bugs.upkeep_revives_expired_fields, clocks_go_back, SERIALIZABLE),
         (bugs.nothing_is_put_back, pops_in_a_power_cut, QUEUES),
         (bugs.confirmations_are_ignored, late_pops, QUEUES),
         (bugs.workers_are_not_remembered, dropped_tasks, QUEUES),
@@ -198,6 +208,7 @@ def test_the_checkers_find(bug, faults, violated, seeds):
         failing_commits,
         power_cut,
         full_memory,
+        clocks_go_back,
         backups,
         pops_in_a_power_cut,
         dropped_tasks,
