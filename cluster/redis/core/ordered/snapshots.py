@@ -187,11 +187,13 @@ class Snapshot:
         pieces, weight_left = list[KeyPiece](), weight_max
         for digest, row in rows:
             start, at = (cursor[_PLACE.size :], at) if digest == cursor_digest else (b"", 0)
-            piece, next_member = self._piece(row, start, at, weight_max)
-            weight_left -= piece.weight
+            stop, dead_weight = self._scan_limit(row, start, weight_max)
+            piece, next_member = self._piece(row, start, stop, at, weight_max)
+            weight_left -= piece.weight + dead_weight
             if pieces and weight_left < 0:
                 return SnapshotPage(pieces, digest)
-            pieces.append(piece)
+            if piece.members or not next_member:
+                pieces.append(piece)
             if next_member:
                 return SnapshotPage(pieces, _PLACE.pack(digest, piece.end) + next_member)
         return SnapshotPage(pieces, after)
@@ -215,13 +217,24 @@ class Snapshot:
     def _has_expired(self, row: bytes) -> bool:
         return 0 < int(layout.HEAD.unpack_from(row)[1]) <= self._wall_ms
 
-    def _member_rows(self, row: bytes, start: bytes, skip: int = 0) -> Iterator[Row]:
+    def _scan_limit(self, row: bytes, start: bytes, weight_max: int) -> tuple[bytes, int]:
+        """For a hash with dead fields: where a piece ends early, and the weight of its rows."""
+        fields = self._expiring_hash(row)
+        if fields is None:
+            return b"", 0
+        stop, count = fields.span_with_dead(start, weight_max // MEMBER_WEIGHT + 1)
+        return stop, count * MEMBER_WEIGHT
+
+    def _member_rows(
+        self, row: bytes, start: bytes, skip: int = 0, stop: bytes = b""
+    ) -> Iterator[Row]:
         """The members of a collection from one on: the ends of their row keys, and their rows."""
         prefix = layout.MEMBER + layout.number_bytes(layout.CONTENT.unpack(_content_of(row))[0])
         # The members of lists and streams have no names.
         prefix += b"" if row[:1] in b"lx" else layout.BY_NAME
         fields = self._expiring_hash(row)
-        for key, value in self._rows.scan(prefix + start, layout.after(prefix), skip=skip):
+        end = prefix + stop if stop else layout.after(prefix)
+        for key, value in self._rows.scan(prefix + start, end, skip=skip):
             if fields is None or not fields.is_dead(key[len(prefix) :]):
                 yield key[len(prefix) :], value
 
@@ -229,7 +242,9 @@ class Snapshot:
         is_expiring = row[:1] == ExpiringHash.letter and not row.endswith(layout.NO_NUMBERS)
         return ExpiringHash(self._rows, 0, _content_of(row)) if is_expiring else None
 
-    def _piece(self, row: bytes, start: bytes, at: int, weight_max: int) -> tuple[KeyPiece, bytes]:
+    def _piece(
+        self, row: bytes, start: bytes, stop: bytes, at: int, weight_max: int
+    ) -> tuple[KeyPiece, bytes]:
         """A piece of a backup, and where the next one begins; empty if there is none."""
         piece = _piece_of(row)
         notes: Iterable[tuple[bytes, Member]] = ()
@@ -237,13 +252,19 @@ class Snapshot:
         if stream is not None and (count := stream.count_notes()):
             piece = attrs.evolve(piece, length=piece.length + count)
             notes = _notes(stream, start)
-        members, rest = self._members(row, start, weight_max, notes)
+        members, rest = self._members(row, start, weight_max, notes, stop)
+        rest = rest or (stop if at + len(members) < piece.length else b"")
         if (fields := self._expiring_hash(row)) is not None:
             members = [[*x, b"%d" % fields.expiry_at(layout.digest_of(x[0]))] for x in members]
         return attrs.evolve(piece, members=members, at=min(at, piece.length)), rest
 
     def _members(
-        self, row: bytes, start: bytes, weight_max: int, notes: Iterable[tuple[bytes, Member]] = ()
+        self,
+        row: bytes,
+        start: bytes,
+        weight_max: int,
+        notes: Iterable[tuple[bytes, Member]] = (),
+        stop: bytes = b"",
     ) -> tuple[list[Member], bytes]:
         """Some members of a key, and where the next one is; empty if there is none."""
         kind = _TYPE_NAMES.get(row[:1])
@@ -252,7 +273,8 @@ class Snapshot:
             string = self._rows.get(long_key) if row[:1] == layout.STRING else _content_of(row)
             return [[string or b""]], b""
         members, left = list[Member](), weight_max
-        own = ((at, _member_of(kind, at, value)) for at, value in self._member_rows(row, start))
+        found = self._member_rows(row, start, stop=stop)
+        own = ((at, _member_of(kind, at, value)) for at, value in found)
         for place, member in chain(own, notes):
             left -= weight_of(member)
             if members and left < 0:

@@ -57,6 +57,14 @@ class ExpiringHash(RowHash):
         """Whether the field with a digest has expired, and still has rows."""
         return self._dead_until_ms > 0 and 0 < self.expiry_at(digest) <= self._dead_until_ms
 
+    def span_with_dead(self, start: bytes, rows_max: int) -> tuple[bytes, int]:
+        """Limit a scan from a digest on: its end, or empty, and its rows; 0 if no field is dead."""
+        prefix = self._prefix + BY_NAME
+        count = self._rows.count(prefix + start, layout.after(prefix)) if self._dead_until_ms else 0
+        if count <= rows_max:
+            return b"", count
+        return self._rows.table.key_after(prefix + start, rows_max)[len(prefix) :], rows_max
+
     def expiries(self, names: Iterable[bytes]) -> dict[bytes, int]:
         """Those of some fields that exist, with their expiries; 0 means never."""
         return {name: self.expiry_at(digest_of(name)) for name in self.among(names)}

@@ -101,6 +101,27 @@ def test_random_commands_match_a_model_while_the_clock_jumps_both_ways(monkeypat
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(("hashes", "size", "kept"), [(1, 3000, 1), (1, 3000, 300), (20, 250, 2)])
+def test_a_page_of_an_export_reads_few_expired_fields(hashes, size, kept):
+    store, keys = Store(), NAMES[:1] + MANY[: hashes - 1]
+    for key in keys:
+        store("HSET", key, *(word for name in MANY[:size] for word in (name, b"v")))
+        store("HPEXPIRE", key, b"5", b"FIELDS", b"%d" % (size - kept), *MANY[kept:size])
+    store.wall_ms += 5
+    assert store("EXISTS", *keys) == hashes
+    cursor, found = b"", {key: [] for key in keys}
+    while cursor is not None:
+        store.rows.allow(1000, inf)
+        page = Snapshot(store.rows, store.wall_ms).pieces(cursor, bool, 1 << 15)
+        for piece in page.pieces:
+            assert (piece.at, piece.length) == (len(found[piece.key]), kept)
+            assert piece.has_field_expiries
+            found[piece.key] += [name for name, *_ in piece.members]
+        cursor = page.cursor
+    assert all(sorted(names) == sorted(MANY[:kept]) for names in found.values())
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("kept", [0, 1])
 def test_many_fields_expire_at_once_in_bounded_steps(kept):
     store = Store()
