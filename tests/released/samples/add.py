@@ -13,7 +13,7 @@ This takes about six minutes, half of them waiting for a purge. The archive cont
 
 A second archive of that name, in `five-nodes/`, has the ordered databases of `ordered.py`:
 
-* `n1/` to `n5/`: data directories with history files. All nodes were killed at once.
+* `n1/` to `n5/`: data directories. All nodes were killed at once.
 * `snapshots/n1/` to `snapshots/n5/`: earlier copies from three different times.
 * `export.hc`, `export.jsonl` and `facts.json`.
 """
@@ -48,7 +48,7 @@ from tests.process.cluster.test_rolling_upgrade import (
 from tests.process.kit.breaking import wait_until
 from tests.process.kit.raw import UNHURRIED
 from tests.process.programs.test_long_absence import has_void
-from tests.released.samples import ordered
+from tests.released.samples import content, ordered
 
 FLUSH_S = 3
 PURGE_S = 150
@@ -66,6 +66,9 @@ class Release:
     source: Path
     sample: Path
 
+    def is_at_least(self, *version):
+        return tuple(map(int, self.version.split("."))) >= version
+
     async def run(self, *arguments):
         command = [*python_with(f"{self.source}:{ROOT}"), "-m", *arguments]
         return (await trio.run_process(command, capture_stdout=True)).stdout
@@ -79,11 +82,13 @@ class Release:
         return launch_cluster(nodes, options=options, command=command, ready_timeout_s=120)
 
 
-async def compact(node, sample):
-    """Overwrite keys until all nodes have replaced their current segments."""
-    segments = [*sample.glob("n?/journal-??????????")]
+async def compact(node, sample, database=content.CACHE):
+    """Overwrite keys until all nodes have replaced the segments of their journal, or of a log."""
+    series = "journal" if database == content.CACHE else f"ordered-{database}"
+    if not (segments := [*sample.glob(f"n?/{series}-??????????")]):
+        return  # ordered databases have had logs since 0.11.0
     fillers = ["filler", *(f"filler:{number}" for number in range(19))]
-    with redis_at(node) as client, trio.fail_after(PURGE_S):
+    with redis_at(node, database) as client, trio.fail_after(PURGE_S):
         while any(map(Path.exists, segments)):
             client.mset(dict.fromkeys(fillers, bytes(10_000)))
             await trio.sleep(0.3)
@@ -108,6 +113,7 @@ async def write_data(release):
         await release.write("expire", first.ws)
         purged_at = trio.current_time() + PURGE_S
         await compact(first, sample)
+        await compact(first, sample, content.ORDERED)
         await trio.sleep_until(purged_at)
         await third.kill()
         await release.write("change", first.ws)
@@ -152,6 +158,7 @@ async def write_five_nodes(release):
             await trio.sleep(CHECKPOINT_S)
             if group != ordered.SNAPSHOTS[0]:
                 await compact(first, sample)
+                await compact(first, sample, ordered.MAIN)
             for name in group:
                 copy_directory(cluster.node(name), sample, sample / "snapshots" / name)
         for name in ("export.hc", "export.jsonl"):
@@ -171,9 +178,13 @@ async def write_shared(release):
 
 async def write_traces(release):
     (traces := release.sample / "traces").mkdir()
-    async with release.cluster(2, "--trace", f"{traces}/{{node}}.trace") as cluster:
+    options = ("--chaos", "--memory-only") if release.is_at_least(0, 11) else ()
+    async with release.cluster(2, "--trace", f"{traces}/{{node}}.trace", *options) as cluster:
         first, second = cluster.nodes
         await release.run("cluster", "set", "cart", "milk", "--target", first.ws)
+        if release.is_at_least(0, 11):
+            commit(first, content.ORDERED, [["RPUSH", "queue", "task"]])
+            await release.run("cluster", "fault", "delay", "n1", "n2", "1", "2", "--target", first.ws)
         await second.terminate()
         with redis_at(first) as client, suppress(redis.RedisError):
             client.get("refused")

@@ -42,6 +42,10 @@ VALUES = {
         ("uuid", uuid.UUID(int=7)),
         ("sets", [{1, 2}, frozenset({3})]),
     ],
+    (0, 11): [
+        ("frozendict", frozendict(a=[frozendict()])),
+        ("frozendict keys", {frozendict(a=1): {frozendict(b=2)}}),
+    ],
 }
 """Keys and values of the Python client."""
 
@@ -74,10 +78,29 @@ def price(number) -> Price:
     return Price(number, State.PAID)
 
 
+MISSING = sentinel("MISSING")
+BUILT_INS = [
+    *(frozendict(a=1), MISSING, 1 + 2j, range(1, 9, 2), slice(1, None), ..., NotImplemented),
+    *(bytearray(b"ab"), memoryview(b"cd").cast("H")),
+]
+
+
+def built_in(number):
+    return BUILT_INS[number]
+
+
+def type_name(number):
+    return type(number).__name__
+
+
 CACHED_CALLS = {
     (0, 1): [(square, 3, 9)],
     (0, 5): [(price, 4, Price(4, State.PAID))],
     (0, 7): [(square, 5.0, 25.0)],  # an argument that equals an integer has an invalidation group
+    (0, 11): [
+        *((built_in, number, each) for number, each in enumerate(BUILT_INS)),
+        *((type_name, each, type(each).__name__) for each in BUILT_INS),
+    ],
 }
 """Functions, arguments and results."""
 
@@ -161,6 +184,11 @@ ORDERED_COMMANDS = {
             [FAR_MS, -1, -2],
         ),
         (["HSETEX", "locks", "PX", 1, "FIELDS", 1, "gone", "c"], ["HLEN", "locks"], 2),
+        (
+            ["HPEXPIREAT", "job", FAR_MS, "FIELDS", len(TASKS) - 1, *TASKS[1:]],
+            ["HPEXPIRETIME", "job", "FIELDS", len(TASKS), *TASKS],
+            [-1, *[FAR_MS] * (len(TASKS) - 1)],
+        ),
     ],
 }
 """The same, for the ordered database alone."""

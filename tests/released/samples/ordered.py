@@ -12,7 +12,7 @@ from tests.released.samples.content import FAR_MS
 
 NODES = ("n1", "n2", "n3", "n4", "n5")
 SNAPSHOTS = (("n1", "n2"), ("n3", "n4"), ("n5",))
-"""Between these groups of snapshots, pages are replaced and the journals are compacted."""
+"""Between these groups of snapshots, pages are replaced, and journals and logs are compacted."""
 MAIN, QUEUES, FLUSHED, LAST = 16, 17, 18, 31
 EVENTS = "lK"
 SHORT_TTL_S = 30
@@ -101,7 +101,7 @@ LAST_WRITES = [
     ["LREM", "list", 1, DATABASES[MAIN]["list"][500]],
     ["ZADD", "sorted set", "inf", "lowest"],
 ]
-"""Sent to `MAIN` just before the nodes are killed, so they are in the head and not in pages.
+"""Sent to `MAIN` just before the nodes are killed, so they are in no page or image.
 
 A worker also pops a task, and never confirms it.
 """
