@@ -3,9 +3,14 @@
 import re
 
 MOVED = {
-    "f38cb472c": {},
+    "f38cb472c": {
+        "cluster.redis.core.ordered.storing import page_prefix, register_key": (
+            "cluster.redis.core.ordered.migration.old_pages import page_prefix\n"
+            "from cluster.core.reserved_keys import register_key"
+        ),
+    },
 }
-"""For each release, the old and new names, in the order in which they are replaced."""
+"""For each release, the old and new modules or imports, in the order in which they are replaced."""
 
 
 def with_new_imports(source, release):

@@ -98,9 +98,18 @@ FAILING_IN_0_10 = {
     "it expects the hits of an outage to be forgotten": (
         "client/test_limiting.py::test_a_lost_quorum_is_an_outage_and_hits_that_arrive_late_count_once",
     ),
-    "it lists all options or fields of `Config`": (
+    "it uses a `range` as its example of a result that cannot be cached": (
+        "client/caching/test_caching.py::test_a_later_result_that_is_not_kept_is_told_about_once",
+        "client/caching/test_caching.py::test_results_that_cannot_be_kept_are_told_about_once",
+    ),
+    "it expects the metrics of ordered pages and checkpoints": (
+        "released/test_chaos.py::test_a_run_with_a_violation_and_a_failed_call",
+    ),
+    "it lists all commands or options, and there are new ones": (
         "config/test_config.py::test_as_json_is_plain",
         "config/test_config.py::test_every_option_can_come_from_each_source",
+        "redis/port/test_every_way.py::test_the_table_has_every_command_on_a_key",
+        "released/test_commands.py::test_every_command_is_compared",
     ),
     "it expects the old words of an error about a directory": (
         "local/test_shared_node.py::test_a_directory_that_is_not_for_this_node_is_left_as_it_is",
@@ -108,15 +117,14 @@ FAILING_IN_0_10 = {
     "its fake node passes the fields of a private message by position": (
         "management/http/test_actor.py::test_every_endpoint_answers_and_is_described",
         "management/http/test_actor.py::test_internal_keys",
-        "management/http/test_actor.py::test_refusals",
-        "management/http/test_actor.py::test_the_description_names_the_arguments_that_each_endpoint_takes",
+        "management/http/test_actor.py::test_refusals[/internal/keys?cursor=x-400-InvalidValue-cursor]",
     ),
     "it reads and writes several keys in one transaction on the cache port": (
-        "redis/port/test_every_way.py::test_the_answers_are_the_same",
+        "redis/port/test_every_way.py::test_the_answers_are_the_same[0-all_in_multi]",
         "redis/port/test_transactions.py::test_a_failure_says_whether_keys_were_written",
-        "redis/port/test_transactions.py::test_a_transaction_that_meets_a_limit_changes_nothing",
+        "redis/port/test_transactions.py::test_a_transaction_that_meets_a_limit_changes_nothing[others1]",
         "redis/port/test_transactions.py::test_commands_on_all_keys_answer_as_of_their_place",
-        "redis/port/test_transactions.py::test_commands_that_are_too_much_for_a_coordinator_are_still_one_step",
+        "redis/port/test_transactions.py::test_commands_that_are_too_much_for_a_coordinator_are_still_one_step[PING-others1]",
         "redis/port/test_transactions.py::test_many_keys",
         "redis/port/test_transactions.py::test_scripts_see_the_commands_before_them_and_run_again_after_a_change",
         "redis/port/test_transactions.py::test_watch_across_keys_is_refused_and_nothing_is_written",
