@@ -51,9 +51,9 @@ ADVICE: Final = {
     RefusalReason.CLIENT_LEFT: "writes that wait are dropped once their client has left: let the "
     "program read its answers before it closes the connection, and give it a longer timeout; "
     "`hypercache slow-requests` shows the commands that have made others wait",
-    RefusalReason.UNSUPPORTED: "the log says what is missing: if it names a node of an earlier "
-    "release, upgrade that; otherwise turn off the feature of the program that needs it, or keep a "
-    "Redis for it (docs/reference/redis.md#refused-commands)",
+    RefusalReason.UNSUPPORTED: "the log says what is missing: if a leader does not know the "
+    "command, finish the upgrade; otherwise turn off the feature of the program that needs it, or "
+    "keep a Redis for it (docs/reference/redis.md#refused-commands)",
 }
 ERROR_CHARS_MAX: Final = 1024
 """How much of an error is looked at. A script can return errors of any length."""
