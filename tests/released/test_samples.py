@@ -139,6 +139,10 @@ def assert_values(release, found):
     }
 
 
+def described(result):
+    return (result.format, result.tolist()) if type(result) is memoryview else repr(result)
+
+
 def name_of(function):
     return f"{function.__module__}.{function.__name__}"
 
@@ -171,12 +175,12 @@ async def assert_python_data(cluster, sample, is_imported):
         assert [await cache.incr(key) for key in ("counter", "sealed", "sealed again")] == [7, 1, 1]
         assert await cache.get_or_load("loaded", lambda: "second", strict=True) == "first"
         for function, argument, result in up_to(release, content.CACHED_CALLS):
-            if is_imported and isinstance(argument, float):
+            if is_imported and type(argument) is not int:
                 # `import` changes its stamp, so its invalidation group makes the function rerun.
-                found = await cache.get(f"{name_of(function)}({argument})")
+                found = await cache.get(cached(cache, ttl=DAY_S)(function).key_of(argument))
             else:
                 found = await stored_result(cache, function, argument)
-            assert repr(found) == repr(result)
+            assert described(found) == described(result)
         async with cache.lock("released", ttl=600) as lock:
             assert str(lock.token) > sample.facts["token"]
 
@@ -392,13 +396,15 @@ async def test_exports_of_five_nodes_are_imported_whole(sample, name):
 
 @since(0, 10, archives=FIVE_NODES)
 @virtual()
-async def test_snapshots_of_different_ages_are_restored_whole_from_their_history(sample):
+async def test_snapshots_of_different_ages_are_restored_whole(sample):
     snapshots = [sample.folder / "snapshots" / node for node in ordered.NODES]
     async with empty_cluster() as cluster:
         await cluster.found(1, **OPTIONS)
         ran = await run(cluster, "restore", "--snapshots", *snapshots)
         assert ran.code == 0, ran.err
         await assert_ordered_databases(cluster, ordered.DATABASES)
+        if sample.release >= (0, 11):  # logs need no history
+            return
 
         for history in sample.folder.glob("snapshots/*/*.history"):
             history.unlink()
@@ -444,6 +450,17 @@ def test_the_codes_in_a_trace_are_explained_by_its_header(sample, capsys):
     assert codes >= {"quorum_lost", "requests_fail"}
     assert show_traces([str(sample.folder / "traces"), "--story"]) == 0
     assert "lacks a quorum (n1 has no quorum for all keys)" in capsys.readouterr().out
+
+
+@since(0, 11)
+def test_a_trace_has_evidence_faults_commits_and_client_failures(sample, capsys):
+    with TraceReader(sample.folder / "traces" / "n1.trace") as reader:
+        assert "LogAppend" in {each.type for each in reader}
+    assert show_traces([str(sample.folder / "traces"), "--story", "--json"]) == 0
+    rows = [*map(json.loads, capsys.readouterr().out.splitlines())]
+    assert {row["kind"] for row in rows} >= {"injected_fault", "leads_database", "client_call"}
+    evidence = [each for row in rows for each in row["evidence"]]
+    assert ("received", "n1") in [(each["reason"], each.get("sender")) for each in evidence]
 
 
 @since(0)

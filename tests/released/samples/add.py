@@ -55,7 +55,7 @@ PURGE_S = 150
 PROBLEM_S = 12
 """Long enough for the nodes to record a dead peer as a problem."""
 CHECKPOINT_S = 15
-"""Long enough for an ordered database to write its tail into pages, and to remove the old ones."""
+"""Long enough for an ordered database to replace its pages, or all owners to save its log."""
 
 
 @attrs.frozen
@@ -155,10 +155,11 @@ async def write_five_nodes(release):
             client.flushdb()
         for group in ordered.SNAPSHOTS:
             store_databases(cluster.nodes)
+            if group != ordered.SNAPSHOTS[0]:
+                await compact(first, sample, ordered.MAIN)
             await trio.sleep(CHECKPOINT_S)
             if group != ordered.SNAPSHOTS[0]:
                 await compact(first, sample)
-                await compact(first, sample, ordered.MAIN)
             for name in group:
                 copy_directory(cluster.node(name), sample, sample / "snapshots" / name)
         for name in ("export.hc", "export.jsonl"):
@@ -184,7 +185,9 @@ async def write_traces(release):
         await release.run("cluster", "set", "cart", "milk", "--target", first.ws)
         if release.is_at_least(0, 11):
             commit(first, content.ORDERED, [["RPUSH", "queue", "task"]])
-            await release.run("cluster", "fault", "delay", "n1", "n2", "1", "2", "--target", first.ws)
+            await release.run(
+                "cluster", "fault", "delay", "n1", "n2", "1", "2", "--target", first.ws
+            )
         await second.terminate()
         with redis_at(first) as client, suppress(redis.RedisError):
             client.get("refused")
