@@ -16,6 +16,7 @@ RELEASES = (
     "redis==4.1.4", "redis==4.5.1", "redis==4.6.0", "redis==5.0.0", "redis==5.3.1", "redis==6.4.0",
     "redis==7.4.1", "redis==8.0.1", "valkey==6.2.0",
 )  # fmt: skip
+DEPENDENCIES = ("async-timeout", "deprecated", "pyjwt")
 
 
 def check_project(folder):
@@ -85,7 +86,7 @@ def test_teardowns_after_ctrl_c_are_guarded_but_reports_are_not(tmp_path):
 @pytest.mark.parametrize("release", RELEASES)
 def test_other_clients(release, tmp_path, monkeypatch):
     install = [sys.executable, "-m", "pip", "install", "--no-deps", "--target", tmp_path / "lib"]
-    subprocess.run([*install, release, "async-timeout", "deprecated"], check=True, timeout=600)
+    subprocess.run([*install, release, *DEPENDENCIES], check=True, timeout=600)
     monkeypatch.setenv("PYTHONPATH", str(tmp_path / "lib"))
     monkeypatch.setenv("CLIENT", release.partition("=")[0])
     check_project(tmp_path)
