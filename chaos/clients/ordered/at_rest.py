@@ -4,6 +4,7 @@ Under faults any transaction may fail, so a database that fails always would pas
 answers go into the history, where the checkers judge them.
 """
 
+from collections import Counter
 from collections.abc import Sequence
 from typing import Final
 
@@ -19,6 +20,8 @@ from cluster.errors import Unavailable
 ROOM_S: Final = 8.0
 """A node near its limit stays full until the members of deleted collections are removed, and the
 leader has heard of that."""
+REPEATS_MAX: Final = 10
+"""A queue that repeats an element this often may never get empty. The checker reports it."""
 
 
 def _require_ok(done: RecordedTransaction) -> RecordedTransaction:
@@ -63,8 +66,11 @@ async def empty_queues(client: OrderedClient, prefix: str = "") -> None:
     for queue in list(client.keys.queues):
         if not queue.startswith(prefix):
             continue
-        while _require_ok(await client.pop(queue)).steps[0].elements:
-            pass
+        popped = Counter[str]()
+        while elements := _require_ok(await client.pop(queue)).steps[0].elements:
+            popped.update(elements)
+            if popped[elements[0]] > REPEATS_MAX:
+                break
 
 
 async def unacknowledged(client: OrderedClient) -> list[str]:
