@@ -15,6 +15,7 @@ from cluster.core.owners.joint_quorum import JointQuorum
 from cluster.core.owners.local_replicas import Replicas, carry_over
 from cluster.core.rebalancer.pulls import Pulls
 from cluster.core.rebalancer.wanted import Pulled, WantedPartitions
+from cluster.core.replicator.recovery.loaded_replicas import LoadedReplicas
 from cluster.core.replicator.requests.replica import Replica
 from cluster.core.types import Level
 
@@ -46,7 +47,16 @@ def remaining_owners_pull_nothing() -> Iterator[None]:
         replicas, dropped = carry_over(*arguments)
         return attrs.evolve(replicas, unpulled=replicas.unpulled & ~replicas.current), dropped
 
-    with patch.object(voting_replicas, "carry_over", patched):
+    enter_ring = LoadedReplicas.enter_ring
+
+    def enter_as_synced(self: Any, view: Any) -> None:  # or the change would wait for its disk
+        enter_ring(self, view)
+        self._synced |= self._owned.moving & self._owned.current
+
+    with (
+        patch.object(voting_replicas, "carry_over", patched),
+        patch.object(LoadedReplicas, "enter_ring", enter_as_synced),
+    ):
         yield
 
 
