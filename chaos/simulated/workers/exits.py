@@ -15,7 +15,7 @@ import sys
 import traceback
 import weakref
 from collections.abc import Callable
-from functools import lru_cache, partial
+from functools import partial
 from itertools import compress
 from multiprocessing import util
 from types import AsyncGeneratorType, CoroutineType, FrameType, FunctionType, GeneratorType
@@ -170,7 +170,6 @@ def _with_cleanup(objects: list[Any]) -> list[Any]:
     return [each for each in found if type(each) not in _FRAMES or _is_suspended(each)]
 
 
-@lru_cache(maxsize=4096)
 def _has_del(kind: type) -> bool:
     method = getattr(kind, "__del__", None)
     is_python = isinstance(method, FunctionType)

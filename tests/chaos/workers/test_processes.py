@@ -88,6 +88,27 @@ def test_the_exit_handlers_of_a_killed_worker_and_of_the_test_never_run():
     assert log == []
 
 
+def test_a_class_that_a_worker_defines_is_freed_after_the_run():
+    """Such classes refer to connections in kombu, whose descriptors would leak with each run."""
+
+    def work():
+        class Connection:
+            pass
+
+        classes.append(weakref.ref(Connection))
+        kept.append(Connection())
+        time.sleep(1)
+
+    async def scenario(world):
+        await world.run_worker(work)
+
+    classes, kept = [], []
+    holds(scenario)
+    kept.clear()
+    gc.collect()
+    assert [each() for each in classes] == [None]
+
+
 @pytest.mark.parametrize("collect", [gc.collect, time.time])
 @pytest.mark.parametrize("services", [[], ["git"]])
 def test_what_outlives_a_run_is_freed_without_its_cleanup_code(collect, services):
