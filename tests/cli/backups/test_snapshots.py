@@ -96,7 +96,7 @@ def test_a_stale_value_does_not_return_after_its_successor_was_evicted(tmp_path,
 
     async def scenario(world, cache):
         await snapshot(world, tmp_path, "n3")
-        await cache.set_many(dict.fromkeys(KEPT | REVOKED, "new"))
+        await cache.set_many(dict.fromkeys(KEPT | REVOKED, "new" * 60))  # short ones are spared
         for batch in range(90):
             await cache.set_many({f"{batch}:{number}": "x" * 200 for number in range(100)})
             await cache.get_many([f"{batch}:{number}" for number in range(100)])
