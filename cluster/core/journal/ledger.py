@@ -35,9 +35,6 @@ BEHIND_S: Final = 30.0
 The other owners then cannot purge, and the node becomes void if tombstones pile up.
 """
 
-BUSY_FLUSHES: Final = 120
-"""Ordered databases count as busy for this many flushes after a reply has waited for the disk."""
-
 CEILING_MS: Final = 5_000
 """How far ahead of the clock a new ceiling is. After a crash, replicas may have to wait for it to
 pass before they vote (`DiskRecovery.may_vote`). Locks wait for a disk that lags by this much."""
@@ -193,13 +190,12 @@ class JournalLedger:
         sizes = held.records + retired.count, held.bytes + retired.saved_bytes, len(unsaved)
         if needs_all:
             unsaved.note_partitions(range(table.partitions))
-        is_busy = bool(held.reserved) and self.flush < self._awaited_flush + BUSY_FLUSHES
         journal_bytes = asked.journal_bytes - (self.found.size_bytes if self.trimmed else 0)
         if unsaved.partitions == table.partitions:  # this flush already rewrites every partition
             begins_again, first = True, table.partitions
         elif asked.again_from is not None:
             begins_again, first = False, asked.again_from
-        elif is_due(journal_bytes, *sizes, is_full=asked.is_full, is_busy=is_busy):
+        elif is_due(journal_bytes, *sizes, is_full=asked.is_full):
             begins_again, first = True, 0
         else:
             return False, None

@@ -24,12 +24,6 @@ a compaction. Frame and record headers, and the changes in one flush, are extra.
 SMALL_BYTES: Final = 4 << 20
 """Journals up to this size are not compacted because of `LIMIT`."""
 
-SPARE: Final = 4
-SPARE_BYTES_MAX: Final = 256 << 20
-"""Extra space allowed while ordered databases are busy: `SPARE` times the table size, up to
-`SPARE_BYTES_MAX`. They replace pages constantly, and staying within `LIMIT` would mean compacting
-three bytes for each byte replaced."""
-
 AGAIN_RECORDS: Final = 20_000
 AGAIN_BYTES: Final = 8 << 20
 """Minimum amount to compact per flush: `AGAIN_RECORDS` or `AGAIN_BYTES`, whichever is less."""
@@ -66,18 +60,12 @@ class Sizes(Protocol):
 
 
 def is_due(
-    journal_bytes: int,
-    records: int,
-    table_bytes: int,
-    changed: int,
-    *,
-    is_full: bool = False,
-    is_busy: bool = False,
+    journal_bytes: int, records: int, table_bytes: int, changed: int, *, is_full: bool = False
 ) -> bool:
     """Return whether to start a compaction now. See `saved_at_once` for the arguments.
 
     If the disk `is_full`, compact once most keys have changed, as after a mass delete. That needs
-    little more space than the changes themselves, and frees the rest. For `is_busy`, see `SPARE`.
+    little more space than the changes themselves, and frees the rest.
     """
     if is_full and 2 * changed > records and journal_bytes > table_bytes:
         return True
@@ -86,8 +74,7 @@ def is_due(
     # The changes expected during the compaction, as a fraction of the table.
     meanwhile = changed / saved_at_once(records, table_bytes, changed)
     to_write = table_bytes * (1 + meanwhile + changed / max(1, records))
-    spare_bytes = min(SPARE * table_bytes, SPARE_BYTES_MAX) if is_busy and not is_full else 0
-    return journal_bytes + to_write > LIMIT * table_bytes + spare_bytes
+    return journal_bytes + to_write > LIMIT * table_bytes
 
 
 def next_partitions(table: Sizes, first: int, records: int) -> range:

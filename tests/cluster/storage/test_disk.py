@@ -13,6 +13,8 @@ from cluster.core.journal import upkeep
 from tests.cluster.kit.memory_cluster import ALL, QUORUM, empty_cluster
 from tests.cluster.kit.ring_changes import begin, finish, ring_of
 from tests.cluster.storage.test_disk_majority import cut
+from tests.redis.port.ordered.kit import ordered
+from tests.redis.port.ports import say
 
 LOSSES = "hypercache_dist_possible_data_loss_total"
 BEHIND = "hypercache_dist_journal_behind_seconds"
@@ -158,6 +160,19 @@ async def test_a_journal_stays_small_and_its_oldest_segments_go_first():
             cut(cluster)
             await start(cluster)
         assert await read_all_keys(cluster) == dict.fromkeys(KEYS, f"{59:0100}")
+
+
+@pytest.mark.slow
+@virtual()
+async def test_a_journal_stays_small_while_an_ordered_database_is_in_use(monkeypatch):
+    monkeypatch.setattr(upkeep, "SMALL_BYTES", 10_000)
+    async with ordered(data_dir="disk") as (cluster, connect), cluster.client() as cache:
+        assert await say(await connect("n1"), "INCR n") == 1
+        sizes = []
+        for lap in range(40):
+            await cache.set_many(dict.fromkeys(KEYS[lap % 10 :: 10], f"{lap:01000}"))
+            sizes.append(sum(size for _, size in await cluster.disks["n1"].sizes()))
+        assert max(sizes) < 2.5 * cluster["n1"].node.ledger.table.statistics().bytes
 
 
 @pytest.mark.slow

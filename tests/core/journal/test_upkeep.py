@@ -89,13 +89,3 @@ def test_few_large_records_are_saved_again_at_a_time():
     assert saved_at_once(1_000_000, 10_000_000_000, 10) == 838
     assert saved_at_once(1_000_000, 133_000_000, 10_000) == 50_000
     assert saved_at_once(0, 0, 0) == 1
-
-
-def test_the_journal_has_spare_room_only_while_ordered_databases_are_written():
-    table_bytes = 25 << 20
-    sizes = 10_000, table_bytes, 1
-    assert not is_due(5 * table_bytes, *sizes, is_busy=True)
-    assert is_due(6 * table_bytes, *sizes, is_busy=True)
-    assert is_due(2 * table_bytes, *sizes)
-    assert is_due(2 * table_bytes, *sizes, is_busy=True, is_full=True)
-    assert is_due(2 << 30, 10_000, 1 << 30, 1, is_busy=True)
