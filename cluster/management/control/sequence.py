@@ -59,6 +59,7 @@ def trace_body(trace: TraceLog, given: Arguments) -> dict[str, Any]:
     to its rounds, which belong to no chain.
     """
     if given.has("from_seq"):
+        given.allow("from_seq")
         return _page_of(trace, given.whole("from_seq", default=0, low=0, high=NUMBER_MAX))
     ids = given.ids("chain")
     source = memory_as_source(trace, ids)

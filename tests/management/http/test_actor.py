@@ -280,6 +280,7 @@ async def test_internal_keys():
         ("/internal/keys?cursor=x", 400, "InvalidValue", "cursor"),
         (f"/internal/keys?cursor={'1' * 5000}/", 400, "InvalidValue", "cursor"),
         ("/actors/trace", 400, "InvalidValue", "chain"),
+        ("/actors/trace?from_seq=0&until_ms=5", 400, "InvalidValue", "until_ms"),
         ("/healthz?" + "&".join(f"a{n}=" for n in range(30)), 200, "", ""),
         ("/actors?" + "&".join(f"a{n}=" for n in range(30)), 400, "InvalidValue", "query"),
     ],
