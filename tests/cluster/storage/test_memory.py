@@ -45,9 +45,9 @@ async def test_churn_stays_within_the_limit_and_what_is_popular_stays():
         most_bytes = hits = most_markers = 0
         for turn in range(120):
             # Four kinds of values alternate, each for three turns.
-            size, count, ttl = ((1_000, 20, None), (50, 60, None), (100, 60, 5), (40_000, 1, None))[
-                turn // 3 % 4
-            ]
+            # The short ones are spared, so there must be more of them than their share holds.
+            kinds = (1_000, 20, None), (50, 120, None), (100, 60, 5), (40_000, 1, None)
+            size, count, ttl = kinds[turn // 3 % 4]
             keys = [f"key-{rng.randrange(1_000_000)}" for _ in range(count)]
             await cache.set_many(dict.fromkeys(keys, "." * size), ttl=ttl)
             assert len(await cache.get_many(keys)) == len(set(keys))
