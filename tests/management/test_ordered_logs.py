@@ -103,6 +103,7 @@ async def test_a_failing_disk():
             "WRONG",
             f"Node {member} cannot save an ordered database",
         )
+        assert found["advice"].startswith(f"check the disk of {member}, and replace it")
         assert f"{member} (disk failing)" in (await SimulatedShell(cluster).run("status")).err
 
 

@@ -61,11 +61,11 @@ def when_settled(situation: Situation, advice: str) -> str:
         when = "all nodes are ready and reach each other, and no ring change is under way"
         return f"not yet, but when {when}: {advice}"
     if failing := situation.failing_disks:
-        return f"{_for_failing_disks(situation, failing)}; then {advice}"
+        return f"{for_failing_disks(situation, failing)}; then {advice}"
     return advice
 
 
-def _for_failing_disks(situation: Situation, disks: Sequence[str]) -> str:
+def for_failing_disks(situation: Situation, disks: Sequence[str]) -> str:
     """Return the remedies that these nodes report. A node of an earlier release reports none."""
     remedies = {x.id: (x.status.get("disk") or {}).get("remedy") for x in situation.nodes}
     return named(remedies.get(each) or disk_remedy(None, each) for each in disks)
@@ -161,7 +161,7 @@ def for_late_disks(situation: Situation, late: Sequence[str]) -> str:
     failing = [each for each in late if each in situation.failing_disks]
     hanging = named((each for each in late if each not in situation.failing_disks), ", ")
     steps = joined(
-        _for_failing_disks(situation, failing),
+        for_failing_disks(situation, failing),
         hanging and f"find out what is blocking the disk of {hanging}, or replace it",
     )
     page = "docs/alerts/HyperCacheDiskBehind.md"
@@ -170,7 +170,7 @@ def for_late_disks(situation: Situation, late: Sequence[str]) -> str:
 
 def for_disks_in_change(situation: Situation, disks: Sequence[str]) -> str:
     """Return the advice about a ring change that waits for the disks of these nodes."""
-    return f"{_for_failing_disks(situation, disks)}, or cancel the ring change (hypercache cancel)"
+    return f"{for_failing_disks(situation, disks)}, or cancel the ring change (hypercache cancel)"
 
 
 def for_cuts(situation: Situation) -> str:
@@ -326,7 +326,7 @@ def for_strays(situation: Situation) -> str:
     targets = ", ".join(node.target for node in (*holders.values(), home))
     steps = [
         f"clusters never merge, so abandon the cluster formed by {ids}",
-        _for_failing_disks(situation, failing),  # else an export cannot read ordered databases
+        for_failing_disks(situation, failing),  # else an export cannot read ordered databases
         f"work on a machine that can connect to {targets}" if exports else "",
         *(f"save its keys using {each}" for each in exports),
         f"only then stop {ids}, and start {them} with {options}",

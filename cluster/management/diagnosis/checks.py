@@ -31,8 +31,6 @@ from cluster.management.diagnosis.setup_checks import check_setup
 from cluster.management.diagnosis.situation import Situation
 from cluster.management.diagnosis.traffic_checks import check_traffic
 
-SLOW_S: Final = 0.2
-"""A healthy node answers much faster than this, including the connection for each question."""
 OFFSET_SHARE_MAX: Final = 0.5
 """Share of `clock_offset_max` that two clocks may differ before it is reported."""
 
@@ -68,14 +66,8 @@ def _check_all(situation: Situation) -> Iterator[Finding]:
 
 def _pace(situation: Situation) -> Finding:
     """Check for nodes that answered every question slowly: a single late answer may be chance."""
-    survey = situation.survey
-    took_s: dict[str, float] = {}
-    for answer in (*survey.statuses, *survey.members, *survey.rings):
-        if answer.body is not None:
-            node_id = answer.member.id
-            took_s[node_id] = min(answer.took_s, took_s.get(node_id, answer.took_s))
-    slow = {node_id: each for node_id, each in took_s.items() if each > SLOW_S}
-    here = survey.asker or "this machine"
+    took_s, slow = situation.answer_times_s, situation.slow_answers
+    here = situation.survey.asker or "this machine"
     advice = (
         "find out what keeps these machines busy (docs/alerts/HyperCacheNodeSlow.md); "
         f"if all nodes are slow, check the network and {here}"

@@ -6,7 +6,7 @@ with the rest.
 """
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Final
 
 import attrs
@@ -31,10 +31,13 @@ class LatePlace:
         return f"{preposition} {' and '.join(self.nodes)}"
 
 
-def late_places(late: Mapping[tuple[str, str], int], ends: int = 2) -> list[LatePlace]:
+def late_places(
+    late: Mapping[tuple[str, str], int], ends: int = 2, slow: Collection[str] = ()
+) -> list[LatePlace]:
     """Return the places, the worst first, given the late probes by sender and receiver.
 
-    `ends` is 1 if only one node reports, and so knows half of the late probes of its links.
+    `ends` is 1 if only one node reports, and so knows half of the late probes of its links. If just
+    one end of a link is among the nodes that are `slow` to answer others too, it is the place.
     """
     peers: dict[str, Counter[str]] = {}
     for (sender, receiver), count in late.items():
@@ -47,8 +50,8 @@ def late_places(late: Mapping[tuple[str, str], int], ends: int = 2) -> list[Late
         if own.total() < LATE_PROBES_MIN * ends / 2:
             break
         [(peer, shared)] = own.most_common(1)
-        is_link = shared >= LINK_SHARE_MIN * own.total()
-        places.append(LatePlace(tuple(sorted((worst, peer))) if is_link else (worst,), own.total()))
+        nodes = sorted((worst, peer)) if shared >= LINK_SHARE_MIN * own.total() else [worst]
+        places.append(LatePlace(tuple([x for x in nodes if x in slow] or nodes), own.total()))
         for others in peers.values():
             del others[worst]
     return places

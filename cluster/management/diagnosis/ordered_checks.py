@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from cluster.core.reserved_keys import database_label
-from cluster.management.diagnosis.advice import as_consequence, when_settled
+from cluster.management.diagnosis.advice import as_consequence, for_failing_disks, when_settled
 from cluster.management.diagnosis.answers import Answer, database_text
 from cluster.management.diagnosis.findings import Check, Finding, judged, named
 from cluster.management.diagnosis.node_answers import DAY_S, age_text
@@ -131,7 +131,8 @@ def _of_owners(situation: Situation) -> Iterator[_Problem]:
                     f"Node {node.id} cannot save an ordered database",
                     f"{node.id} cannot save database {database_label(log['database'])}: "
                     f"{log['disk_failure']}",
-                    "fix its disk (docs/alerts/HyperCacheDiskBehind.md)",
+                    f"{for_failing_disks(situation, [node.id])} "
+                    "(docs/alerts/HyperCacheDiskBehind.md)",
                 )
     for database, log in logs.items():
         label = database_label(database)

@@ -29,6 +29,8 @@ SUSPECT: Final = "suspect"
 DEAD: Final = "dead"
 BEHIND_S: Final = 30.0
 """Age of changes that are not on the disk from which on that is wrong."""
+SLOW_S: Final = 0.2
+"""A healthy node answers much faster than this, including the connection for each question."""
 SYNC_S_MAX: Final = 0.05
 """How long a usual sync may take. A hard disk needs a fifth of that."""
 LOW_LIMIT_SHARE: Final = 0.8
@@ -252,6 +254,21 @@ class Situation:
         return {link: each for link, each in times_s.items() if each >= DISTANT_S}
 
     @property
+    def answer_times_s(self) -> dict[str, float]:
+        """How long each node took for its fastest answer in this survey."""
+        took_s: dict[str, float] = {}
+        for answer in (*self.survey.statuses, *self.survey.members, *self.survey.rings):
+            if answer.body is not None:
+                node_id = answer.member.id
+                took_s[node_id] = min(answer.took_s, took_s.get(node_id, answer.took_s))
+        return took_s
+
+    @property
+    def slow_answers(self) -> dict[str, float]:
+        """The `answer_times_s` that are longer than those of a healthy node."""
+        return {node_id: each for node_id, each in self.answer_times_s.items() if each > SLOW_S}
+
+    @property
     def late_places(self) -> list[LatePlace]:
         """The nodes and links at which probes were late, unless distance explains that."""
         distant = self.distant_links
@@ -261,7 +278,8 @@ class Situation:
             for member, count in each.by_label("member_recent_late_probes", "node").items()
             if distant.get(tuple(sorted((each.id, member))), 0.0) < ALWAYS_LATE_S
         }
-        return late_places(late, ends=min(2, len(self.survey.statuses)))
+        slow = () if self.survey.asker else self.slow_answers  # a node's own link may be the cause
+        return late_places(late, ends=min(2, len(self.survey.statuses)), slow=slow)
 
     @property
     def is_late_everywhere(self) -> bool:

@@ -42,6 +42,13 @@ def test_late_probes_count_against_the_node_that_explains_most(late, places):
     assert late_places(late) == places
 
 
+@pytest.mark.parametrize(
+    ("slow", "nodes"), [(["n2"], ("n2",)), (["n1", "n2"], ("n1", "n2")), (["n3"], ("n1", "n2"))]
+)
+def test_late_probes_on_one_link_count_against_the_end_that_answers_slowly(slow, nodes):
+    assert late_places({("n1", "n2"): 20, ("n2", "n1"): 20}, slow=slow) == [LatePlace(nodes, 40)]
+
+
 def test_only_a_network_that_is_slow_everywhere_needs_restarts():
     [one] = troubles(with_gauge(outage(), "member_recent_late_probes", LOSSY_N3))
     assert one.headline == "Node n3 often answers late"
