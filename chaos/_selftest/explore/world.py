@@ -350,7 +350,9 @@ class World:
     def _is_whole(self, name: str, partition: int) -> bool:
         if (node := self.nodes.get(name)) is None or not node.voting.confirmed:
             return False
-        if node.recovery.rows.recovering:
+        # A node waits for rows only after its last partition, and is not ready until it has them.
+        may_lack_rows = node.voting.recovering_bits and "ordered" in self.setup.parts
+        if may_lack_rows or node.recovery.rows.recovering:
             return False
         is_current = node.view.table_number == self.view.table_number
         lacking = node.voting.recovering_bits | (0 if is_current else node.voting.unsynced)

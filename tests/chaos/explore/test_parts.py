@@ -71,6 +71,15 @@ def test_a_restarted_owner_is_not_ready_until_it_has_a_copy():
     world.finish()
 
 
+def test_an_owner_that_has_recovered_only_the_register_is_not_ready():
+    world = make_world("nodes=4 ring=1234 parts=ordered logs=1")
+    world.play("hold n4 n2; transact n4 large; kill n4; wipe n4; start n4; pull n4; wait 3100")
+    assert world.nodes["n4"].is_lacking
+    world.play("kill n1")
+    assert "n1" in world.nodes, "the kill has to wait"
+    world.finish()
+
+
 def test_all_owners_load_their_compacted_logs():
     world = make_world("parts=ordered logs=1")
     world.play("transact n1 large; compact n1; compact n2; transact n1 incr")
