@@ -130,3 +130,15 @@ def test_a_local_sentinel_is_a_key_only_as_the_default():
     assert is_deleted(keys.keys_to_load(local), keys.keys_to_delete())
     with pytest.raises(InvalidKey):
         keys.key_of(sentinel("MISSING"))
+
+
+def test_classes_that_hold_different_sentinels_of_one_name_have_different_keys():
+    def key_with(marker):
+        class Filter:
+            absent = marker
+
+        return CallKeys(lambda kind: None, "find").key_of(Filter)
+
+    markers = MISSING, _RENAMED, sentinel("MISSING")
+    assert len({*map(key_with, markers)}) == 3
+    assert key_with(_RENAMED) == key_with(_RENAMED)

@@ -22,11 +22,13 @@ from cluster.client.caching.keys.cached_methods import CachedMethod
 from cluster.client.caching.keys.hashes import attributes_of
 from cluster.client.caching.keys.names import (
     first_holder,
+    has_namesake,
     imported_name,
     is_class_identified_by_name,
     is_identified_by_name,
     layers_under_name,
     name_of,
+    variable_of,
 )
 from cluster.client.caching.keys.scripts import script_of
 from cluster.errors import InvalidKey
@@ -164,6 +166,8 @@ def _parts_of_object(value: Any) -> list[Any]:
     kind: Any = type(value)
     if kind is object:
         raise TypeError("sentinels differ only by identity")
+    if kind is sentinel and has_namesake(value):  # pickle would store only its name
+        return [value.__module__, value.__name__, variable_of(value)]
     if kind is weakref.ref:
         return [value()]
     if kind.__name__ == "getset_descriptor":  # `__dict__` or `__weakref__` of a class

@@ -215,6 +215,13 @@ def variable_of(value: sentinel) -> str:
     return next((name for name, held in list(variables.items()) if held is value), "")
 
 
+def has_namesake(value: sentinel) -> bool:
+    """Return whether a global variable of a sentinel's module holds another one of that name."""
+    variables = list(variables_of(value.__module__).values())
+    others = (each for each in variables if type(each) is sentinel and each is not value)
+    return any(each.__name__ == value.__name__ for each in others)
+
+
 def sentinel_in(module: str, variable: str) -> sentinel:
     """Undo `variable_of` without importing anything, or raise `LookupError`."""
     found = _look_up(variables_of(module), variable)
