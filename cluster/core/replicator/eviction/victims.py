@@ -22,11 +22,11 @@ lower stamps than the marker, and are evicted with it. A register is evicted by 
 
 import random
 from bisect import bisect_left
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import partial
-from itertools import accumulate, chain, islice
+from itertools import accumulate, chain
 from math import ceil
-from typing import Final
+from typing import Final, NamedTuple
 
 from cluster.core.replicator.eviction.registers import UNDER_WAY_MAX
 from cluster.core.reserved_keys import PREFIX
@@ -39,6 +39,7 @@ from cluster.core.storage.clock import (
     reading_of,
 )
 from cluster.core.storage.memory.popularity import Popularity
+from cluster.core.storage.protection import must_keep
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES, RecordTable
 from cluster.core.types import COUNTER_BITS
 
@@ -57,11 +58,29 @@ CHOICES_PER_COUNT: Final = 64
 """The values are recounted only once per this many selections, as that visits every partition."""
 
 DRAWN_PER_PARTITION: Final = 16
-PARTITIONS_MAX: Final = 64
-"""Maximum records sampled per partition, and maximum partitions per sample."""
+"""Maximum records sampled per partition."""
 
-FILTERED_MAX: Final = 2_000
-"""A sample that is large enough for one victim ends after filtering this many records (2 ms)."""
+PARTITIONS_MAX: Final = 64
+LOOKED_MAX: Final = 2_000
+"""A sample ends after this many partitions and this many examined records (2 ms). One of the two
+limits is enough once the sample is large enough for one victim.
+"""
+
+
+class _Draw(NamedTuple):
+    """The sample of one partition.
+
+    Attributes:
+        items: the sampled keys and records that may be evicted now.
+        values: the number of the partition's unprotected values.
+        evictable: the estimated number of those that are not spared.
+        looked: the number of records examined.
+    """
+
+    items: list[tuple[bytes, bytes]]
+    values: int
+    evictable: float
+    looked: int
 
 
 def eviction_marker(record: bytes, wall_ms: int) -> bytes:
@@ -98,7 +117,6 @@ class VictimSampler:
         self._may_evict: Final = may_evict
         self._under_way: Final = under_way
         self._choices = 0
-        self._filtered = 0
         self._capacity = 0
 
     def victims(
@@ -198,12 +216,14 @@ class VictimSampler:
 
     def value_bytes(self, partitions: Sequence[int]) -> float:
         """Estimate the total size of the evictable values in the given partitions."""
-        drawn = self.some(partitions, DRAWN_FOR_SIZE)
+        draws = list(self._draws(partitions, DRAWN_FOR_SIZE))
+        drawn = [item for draw in draws for item in draw.items]
         if not drawn:
             return 0.0
-        size = sum(map(len, drawn)) + sum(map(len, drawn.values()))
+        size = sum(len(key) + len(record) for key, record in drawn)
         mean_bytes = RECORD_OVERHEAD_BYTES + size / len(drawn)
-        return mean_bytes * sum(map(self._table.values_in, partitions))
+        share = sum(draw.evictable for draw in draws) / sum(draw.values for draw in draws)
+        return mean_bytes * share * sum(map(self._table.values_in, partitions))
 
     def some(self, partitions: Sequence[int], wanted: int) -> dict[bytes, bytes]:
         """Sample evictable records from consecutive partitions, starting at a random one.
@@ -212,35 +232,46 @@ class VictimSampler:
             partitions: the partitions to sample, each at most once.
             wanted: the approximate sample size. It is smaller if the partitions are sparse.
         """
-        rotated = self._rotated(partitions)
-        found: dict[bytes, bytes] = {}
-        self._filtered = 0
-        for partition in islice(filter(self._table.values_in, rotated), PARTITIONS_MAX):
-            found.update(
-                (key, record)
-                for key, record in self._some_of(partition)
-                if record < LOWEST_BALLOT  # an ordinary record
-                or (key not in self._under_way and self._may_evict(partition, record))
-            )
-            if len(found) >= (DRAWN_PER_VICTIM if self._filtered > FILTERED_MAX else wanted):
-                break
-        return found
+        return dict(item for draw in self._draws(partitions, wanted) for item in draw.items)
+
+    def _draws(self, partitions: Sequence[int], wanted: int) -> Iterator[_Draw]:
+        """Yield the samples of consecutive partitions, until they suffice or cost too much."""
+        found = looked = 0
+        filled = filter(self._table.values_in, self._rotated(partitions))
+        for count, partition in enumerate(filled, 1):
+            yield (draw := self._draw(partition))
+            found += len(draw.items)
+            looked += draw.looked
+            is_wide, is_long = count >= PARTITIONS_MAX, looked > LOOKED_MAX
+            enough = DRAWN_PER_VICTIM if is_wide or is_long else wanted
+            if found >= enough or (is_wide and is_long):
+                return
 
     def _rotated(self, partitions: Sequence[int]) -> Iterable[int]:
         first = self._rng.randrange(len(partitions) or 1)
         return chain(partitions[first:], partitions[:first])
 
-    def _some_of(self, partition: int) -> list[tuple[bytes, bytes]]:
+    def _draw(self, partition: int) -> _Draw:
         """Sample a partition's evictable records. If they are rare, filter it before sampling."""
-        records = self._table.partition(partition)
+        records, values = self._table.partition(partition), self._table.values_in(partition)
         keys = self._sample(list(records))
         found = [key for key in keys if self._may_go(key, records[key])]
-        if 2 * len(found) < len(keys) < len(records):
-            self._filtered += len(records)
-            found = self._sample(
-                [key for key, record in records.items() if self._may_go(key, record)]
-            )
-        return [(key, records[key]) for key in found]
+        if 2 * len(found) < len(keys):
+            if len(keys) < len(records):
+                keys = list(records)
+                found = [key for key in keys if self._may_go(key, records[key])]
+            evictable = float(len(found))
+        else:  # markers and locks are not among the values, so only spared ones lower the count
+            others = [(key, records[key]) for key in keys if key not in found]
+            spared = sum(rec.has_value(each) and not must_keep(key, each) for key, each in others)
+            evictable = values * len(found) / (len(found) + spared)
+        items = [
+            (key, record)
+            for key in self._sample(found)
+            if (record := records[key]) < LOWEST_BALLOT  # an ordinary record
+            or (key not in self._under_way and self._may_evict(partition, record))
+        ]
+        return _Draw(items, values, evictable, len(keys))
 
     def _sample(self, keys: list[bytes]) -> list[bytes]:
         is_long = len(keys) > DRAWN_PER_PARTITION

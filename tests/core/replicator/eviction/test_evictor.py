@@ -4,6 +4,7 @@ The first owner of a key decides about its eviction. To end a record is to evict
 """
 
 import random
+import statistics
 
 import pytest
 from hypothesis import given
@@ -22,6 +23,7 @@ from cluster.core.storage.memory.limit import MemoryLimit, make_memory_limit, ma
 from cluster.core.storage.memory.popularity import SAMPLED
 from cluster.core.storage.protection import Purpose, marked
 from cluster.core.storage.record import check, make
+from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
 from cluster.core.types import COUNTER_BITS, Level
 from tests.core.replicator.replication.coordination import CLIENT, Cluster, view_of
 
@@ -130,6 +132,33 @@ def test_unread_locks_do_not_make_every_value_popular():
     victims = dict(sampler.victims(range(8), 4, NOW_MS, popular_bytes_max=0))
     assert len(victims) == 4
     assert victims.keys() <= set(cold)
+
+
+def table_of_pages_and_flags(partitions, pages, flags):
+    """Return a table with cached pages and short values, which are spared."""
+    table = make_table(partitions, 1 << 30, evicts=True)
+    page = record(1, expiry_ms=NOW_MS, value=bytes(200 + 200 * flags // pages))
+    table.apply_many([b"page %d" % number for number in range(pages)], [page] * pages)
+    table.apply_many([b"flag %d" % number for number in range(flags)], [record(1)] * flags)
+    return table
+
+
+@pytest.mark.parametrize(("pages", "flags"), [(10, 40), (10, 1_000), (1_000, 500)])
+def test_spared_values_do_not_count_towards_the_share_of_a_node(pages, flags):
+    table = table_of_pages_and_flags(16, pages, flags)
+    page_bytes = RECORD_OVERHEAD_BYTES + len(b"page 100") + len(table.get(b"page 0"))
+    sampler = sampler_of(table)
+    estimates = [sampler.value_bytes(range(16)) for _ in range(20)]
+    assert statistics.mean(estimates) == pytest.approx(pages * page_bytes, rel=0.1)
+
+
+def test_partitions_of_only_spared_values_do_not_leave_a_popular_value_without_rivals():
+    table = table_of_pages_and_flags(1024, 30, 900)
+    table.popularity.note([b"page 0"] * 10 * SAMPLED)
+    sampler = sampler_of(table)
+    victims = {key for _ in range(100) for key, _ in sampler.victims(range(1024), 1, NOW_MS)}
+    assert victims
+    assert b"page 0" not in victims
 
 
 # --------------------------------------------------------------------------- whole nodes
