@@ -11,6 +11,7 @@ they all have about the same size. Ordered databases are not divided, so they ar
 
 from collections import Counter
 from collections.abc import Callable, Collection, Sequence
+from typing import NamedTuple
 
 import attrs
 
@@ -47,7 +48,7 @@ class NodeLoad:
     receives: int
     """Number of replicas that the node has to pull."""
     held_bytes: int
-    """Current size of the node's keys and records."""
+    """Current size of the node's keys, records and ordered databases."""
     held_bytes_after: int
     """Estimated size after the change."""
 
@@ -70,7 +71,7 @@ class RingPlan:
     moves_least: int
     """Minimum number of moves with which any placement could reach these loads."""
     moved_bytes: int
-    """Estimated total size of the moved replicas."""
+    """Estimated total size of the moved replicas and ordered databases."""
     loads: tuple[NodeLoad, ...]
     """The load of each current or target member, sorted by id."""
     costs: tuple[str, ...]
@@ -195,6 +196,7 @@ def planning(
     if costs and not force:
         raise ChangeRefusedError(f"{'; '.join(costs)}; to proceed anyway, use --force")
     moved = sum(each.receives for each in loads)
+    moved_rows = sum(_rows_after(changing, each.node, reports).gained for each in loads)
     return RingPlan(
         epoch=changing.epoch - 1,
         text=change_text(changing),
@@ -203,7 +205,7 @@ def planning(
         lost_partitions=lost,
         moves=moved,
         moves_least=sum(max(0, each.replicas_after - each.replicas) for each in loads),
-        moved_bytes=round(moved * _per_replica(changing, reports, _held_bytes)),
+        moved_bytes=round(moved * _per_replica(changing, reports, _held_bytes)) + moved_rows,
         loads=loads,
         costs=costs,
     )
@@ -338,6 +340,10 @@ def _held_bytes(report: NodeReport) -> int:
     return report.held_bytes
 
 
+def _bytes_with_rows(report: NodeReport) -> int:
+    return report.held_bytes + sum(report.database_bytes.values())
+
+
 def _memory_bytes(report: NodeReport) -> int:
     return report.memory_bytes
 
@@ -363,8 +369,9 @@ def _loads(changing: RingView, reports: Reports) -> Steps[tuple[NodeLoad, ...]]:
             primaries=primaries.get(member.id, 0),
             primaries_after=primaries_after.get(member.id, 0),
             receives=received[member.id],
-            held_bytes=reports[member.id].held_bytes if member.id in reports else 0,
-            held_bytes_after=round(replicas_after.get(member.id, 0) * bytes_per_replica),
+            held_bytes=_bytes_with_rows(reports[member.id]) if member.id in reports else 0,
+            held_bytes_after=round(replicas_after.get(member.id, 0) * bytes_per_replica)
+            + _rows_after(changing, member.id, reports).total,
         )
         for member in changing.everyone()
     )
@@ -385,9 +392,9 @@ def _costs(changing: RingView, loads: tuple[NodeLoad, ...], reports: Reports) ->
         if load.node not in reports:
             continue
         report = reports[load.node]
-        row_bytes, gains_rows = _rows_after(changing, load.node, reports)
+        row_bytes, gained_bytes = _rows_after(changing, load.node, reports)
         needed = round(load.replicas_after * replica_bytes) + row_bytes
-        if gains_rows and 0 < report.size_bytes < row_bytes:
+        if gained_bytes and 0 < report.size_bytes < row_bytes:
             warnings.append(
                 f"{load.node} would need about {row_bytes} bytes of memory for ordered databases, "
                 f"which each owner holds whole, but has room for {report.size_bytes}: give it "
@@ -401,14 +408,20 @@ def _costs(changing: RingView, loads: tuple[NodeLoad, ...], reports: Reports) ->
     return tuple(warnings)
 
 
-def _rows_after(changing: RingView, node: NodeId, reports: Reports) -> tuple[int, bool]:
-    """Return the size of a node's ordered databases after the change, and whether it gains one."""
+class _RowBytes(NamedTuple):
+    """The size of a node's ordered databases after a change, and of those that are new to it."""
+
+    total: int
+    gained: int
+
+
+def _rows_after(changing: RingView, node: NodeId, reports: Reports) -> _RowBytes:
     assert changing.target_table is not None, "a change has a target"
-    total_bytes, gains = 0, False
+    total = gained = 0
     for database in DATABASES:
         partition = changing.partition_of(register_key(database))
         if node in changing.target_table.rows[partition]:
             size_bytes = max(each.database_bytes.get(database, 0) for each in reports.values())
-            total_bytes += size_bytes
-            gains |= size_bytes > 0 and node not in changing.table.rows[partition]
-    return total_bytes, gains
+            total += size_bytes
+            gained += size_bytes * (node not in changing.table.rows[partition])
+    return _RowBytes(total, gained)

@@ -225,3 +225,17 @@ async def test_a_plan_is_refused_if_a_database_would_not_fit_its_new_owner():
         await add_guest(cluster, "n4", memory_max_bytes=500_000)
         with pytest.raises(InvalidValue, match=r"n4 would need about 6\d{5} bytes .* holds whole"):
             await cluster.ask("n1", "plan", replace="n3=n4")
+
+
+@virtual()
+async def test_a_plan_includes_the_size_of_the_databases():
+    async with ordered() as (cluster, connect):
+        await fill(connect, [16], "v" * 600_000)
+        await ask(await connect("n1"), "SET", "next", "1")  # followers now apply the first write
+        await add_guest(cluster, "n4")
+        await trio.sleep(1)
+        plan = await cluster.ask("n1", "plan", replace="n3=n4")
+        sizes = [(each["bytes"], each["bytes_after"]) for each in plan["nodes"]]
+        rounded = [(round(now, -5), round(after, -5)) for now, after in sizes]
+        assert rounded == [(600_000, 600_000), (600_000, 600_000), (600_000, 0), (0, 600_000)]
+        assert round(plan["bytes"], -5) == 600_000

@@ -15,8 +15,8 @@ only for client writes, and only while the process would otherwise outgrow its p
 (`sizing`).
 
 Rows and reserved keys (`reserved_keys`) are always accepted. Instead, a node tells leaders that it
-is full: above `bytes_max` if nothing can be evicted, and always above `hard_max`. It tells a leader
-of release 0.10.0 by refusing a room key.
+is full: above `bytes_max` if nothing can be evicted, always above `hard_max`, and when the rows
+exceed `ROWS_PERMILLE`. It tells a leader of release 0.10.0 by refusing a room key.
 
 Records that a node pulls while recovering a partition (`recovery`) are also accepted without a
 check. The node cannot vote until it holds them, so refusing them would make them unavailable for as
@@ -54,6 +54,11 @@ BEGINS_PERMILLE: Final = 975
 
 HIGH_PERMILLE: Final = 1050
 """`high_max` in permille of `bytes_max`."""
+
+ROWS_PERMILLE: Final = 850
+"""On a node that evicts, rows may take this share of the memory that counters and locks leave. The
+rest lets the workers of a full queue use the cache and take locks.
+"""
 
 BLAMED_SHARE: Final = 10
 """A refusal blames markers if their counted memory exceeds `bytes_max` divided by this."""
@@ -233,7 +238,11 @@ class MemoryLimit:
 
     def has_room_for_rows(self) -> bool:
         """Whether ordered databases may grow. Rows cannot wait, so eviction starts at once."""
-        held = self._table.held_bytes
+        table = self._table
+        left_bytes = max(self.bytes_max - table.protected_bytes, 0)
+        if self.evicts and table.row_bytes > left_bytes * ROWS_PERMILLE // PERMILLE:
+            return False
+        held = table.held_bytes
         if held <= self.bytes_max or self.is_undersized:
             return True
         if self.can_make_room:

@@ -17,7 +17,7 @@ PAGE_KEY = PREFIX + b"16:page:1"
 
 
 @pytest.mark.parametrize(
-    ("row_bytes", "can_make_room", "is_undersized", "has_room"),
+    ("held_bytes", "can_make_room", "is_undersized", "has_room"),
     [
         (LIMIT, False, False, True),
         (LIMIT + 1, False, False, False),
@@ -27,17 +27,28 @@ PAGE_KEY = PREFIX + b"16:page:1"
     ],
 )
 def test_leaders_of_both_releases_get_the_same_answer(
-    row_bytes, can_make_room, is_undersized, has_room
+    held_bytes, can_make_room, is_undersized, has_room
 ):
     table = RecordTable()
     limit = MemoryLimit(table, LIMIT, evicts=True)
     limit.set_undersized(is_undersized)
     limit.can_make_room = can_make_room
-    table.count_rows(row_bytes)
+    table.apply_many([b"cached"], [RECORD + bytes(held_bytes - LIMIT // 2)])
+    table.count_rows(held_bytes - table.held_bytes)
     assert limit.has_room_for_rows() == has_room
     assert limit.has_room_for([ROOM_PREFIX + b"a"], [RECORD], Origin.CLIENT) == has_room
     assert limit.has_room_for([PAGE_KEY], [RECORD], Origin.CLIENT) != is_undersized
     assert limit.refuses_rows() == is_undersized
+
+
+@pytest.mark.parametrize(
+    ("evicts", "row_bytes", "has_room"),
+    [(True, 85_000, True), (True, 85_001, False), (False, LIMIT, True)],
+)
+def test_rows_leave_room_for_a_cache(evicts, row_bytes, has_room):
+    table = RecordTable()
+    table.count_rows(row_bytes)
+    assert MemoryLimit(table, LIMIT, evicts=evicts).has_room_for_rows() == has_room
 
 
 @pytest.mark.parametrize(("evicts", "thousands"), [(True, 70), (False, 59)])

@@ -96,6 +96,25 @@ async def test_workers_have_a_reserve_where_producers_are_refused():
         assert await say(link, "BLMOVE q running LEFT LEFT 1") == "x" * 20_000
 
 
+@pytest.mark.slow
+@virtual()
+async def test_the_workers_of_a_full_queue_can_use_locks_counters_and_the_cache():
+    options = {"memory_max_bytes": 500_000, "value_max_bytes": 30_000}
+    async with ordered(**options) as (cluster, connect), cluster.client() as cache:
+        link = await connect("n1")
+        for command in ("RPUSH", "APPEND"):  # the second uses up the workers' reserve
+            while not hasattr(await ask(link, command, command, "x" * 4_000), "text"):  # noqa: ASYNC110 - virtual time
+                await trio.sleep(0.2)
+        assert await say(link, "LLEN RPUSH") > 90
+        findings = (await cluster.ask("n1", "overview"))["findings"]
+        memory = next(x for x in findings if x["check"] == "there is memory for all values")
+        assert "let their queues drain" in memory["advice"]
+        for task in range(100):
+            async with cache.lock(f"order {task}"):
+                await cache.set(f"page {task}", "p" * 1_000, ttl=60)
+                assert await cache.incr(f"attempts {task % 10}", ttl=60) == task // 10 + 1
+
+
 @virtual()
 async def test_scripts_that_lack_the_extra_are_counted(monkeypatch):
     monkeypatch.setitem(sys.modules, "lupa", None)
