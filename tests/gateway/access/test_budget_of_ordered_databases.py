@@ -71,9 +71,9 @@ async def test_rows_evict_cached_values_and_fill_all_owners_until_they_are_delet
             await cache.set_many(values)
             await push_until_full(link)
             await trio.sleep(3)
-            assert len(await cache.get_many(values)) < 5
+            assert 0 < len(await cache.get_many(values)) * len(element) < 0.1 * limit
         for node in cluster.names:
-            assert 0.95 * limit < metric(cluster, "ordered_row_bytes", node) < 1.1 * limit
+            assert 0.8 * limit < metric(cluster, "ordered_row_bytes", node) < 0.9 * limit
         findings = (await cluster.ask("n1", "overview"))["findings"]
         (memory,) = [each for each in findings if "memory for all" in each["check"]]
         assert (memory["word"], "of it for ordered databases" in memory["seen"]) == ("WRONG", True)
