@@ -137,7 +137,7 @@ def test_classes_that_hold_different_sentinels_of_one_name_have_different_keys()
         class Filter:
             absent = marker
 
-        return CallKeys(lambda kind: None, "find").key_of(Filter)
+        return CallKeys(lambda _kind: None, "find").key_of(Filter)
 
     markers = MISSING, _RENAMED, sentinel("MISSING")
     assert len({*map(key_with, markers)}) == 3

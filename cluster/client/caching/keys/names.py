@@ -217,9 +217,8 @@ def variable_of(value: sentinel) -> str:
 
 def has_namesake(value: sentinel) -> bool:
     """Return whether a global variable of a sentinel's module holds another one of that name."""
-    variables = list(variables_of(value.__module__).values())
-    others = (each for each in variables if type(each) is sentinel and each is not value)
-    return any(each.__name__ == value.__name__ for each in others)
+    others = [each for each in list(variables_of(value.__module__).values()) if each is not value]
+    return any(type(each) is sentinel and each.__name__ == value.__name__ for each in others)
 
 
 def sentinel_in(module: str, variable: str) -> sentinel:
