@@ -79,8 +79,8 @@ class NodeReport:
     database_bytes: Mapping[int, int] = attrs.field(factory=dict)
     """Memory used by each ordered database that the node holds."""
 
-    size_bytes: int = 0
-    """The node's memory limit, or else the highest one that fits its machine; 0 if unknown."""
+    row_bytes_max: int = 0
+    """How large its ordered databases may grow, by its limit or its machine; 0 if unknown."""
 
     memory_max_bytes: int = 0
     """The node's memory limit; 0 if it has none."""

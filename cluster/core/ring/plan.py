@@ -394,11 +394,11 @@ def _costs(changing: RingView, loads: tuple[NodeLoad, ...], reports: Reports) ->
         report = reports[load.node]
         row_bytes, gained_bytes = _rows_after(changing, load.node, reports)
         needed = round(load.replicas_after * replica_bytes) + row_bytes
-        if gained_bytes and 0 < report.size_bytes < row_bytes:
+        if gained_bytes and 0 < report.row_bytes_max < row_bytes:
             warnings.append(
                 f"{load.node} would need about {row_bytes} bytes of memory for ordered databases, "
-                f"which each owner holds whole, but has room for {report.size_bytes}: give it "
-                "more memory first"
+                f"which each owner holds whole, but has room for {report.row_bytes_max}: give "
+                "it more memory first"
             )
         elif 0 < report.memory_max_bytes < needed and load.receives:
             warnings.append(

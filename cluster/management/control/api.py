@@ -131,6 +131,7 @@ def _records_status(statistics: Mapping[str, int], recovery: RecoveryStatus) -> 
         "bytes": statistics["records_bytes"],
         "memory_bytes": statistics["records_held_bytes"],
         "row_bytes": statistics["records_row_bytes"],
+        "row_bytes_max": statistics["row_bytes_max"],
         "too_small": recovery.is_too_small,
         "tombstone_bytes": statistics["records_marker_bytes"],
         "protected_bytes": statistics["records_protected_bytes"],
@@ -530,6 +531,7 @@ class ControlApi(ControlAccess):
         describes; `records` also counts tombstones and expiry markers. `memory_bytes` is the number
         that `memory_max` limits; 0 there means no limit. It includes `row_bytes`. With a limit it
         leaves out `tombstone_bytes`, the memory of keys that are gone, up to `tombstone_bytes_max`.
+        Above `row_bytes_max`, ordered databases refuse pushes.
         `disk` is None without `--data-dir`. `loss` is a `PossibleLoss`, or None.
         The `trouble` of a disk says why it holds up answers, and is empty if it does not.
         """

@@ -90,7 +90,7 @@ def _with_status(report: NodeReport, status: Mapping[str, Any]) -> NodeReport:
         held_bytes=status["bytes"],
         memory_bytes=status["memory_bytes"] - status.get("row_bytes", 0),
         database_bytes={x["database"]: x["row_bytes"] for x in status.get("logs", ())},
-        size_bytes=status.get("memory_size", 0),
+        row_bytes_max=status.get("row_bytes_max") or status.get("memory_size", 0),
         memory_max_bytes=status["memory_max"],
         is_too_small=status["too_small"],
         is_recovering=bool(status["warming"]),

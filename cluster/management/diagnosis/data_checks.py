@@ -10,7 +10,6 @@ from cluster.core.replicator.paxos.protected_room import Share
 from cluster.core.reserved_keys import DATABASES
 from cluster.core.ring.plan import lone_founder_advice
 from cluster.core.ring.waiting import void_text
-from cluster.core.storage.memory.limit import ROWS_PERMILLE
 from cluster.core.types import PERMILLE
 from cluster.management.diagnosis.advice import (
     for_late_disks,
@@ -220,10 +219,11 @@ def _void(situation: Situation) -> Iterator[Finding]:
 
 def _is_nearly_full(node: NodeAnswers) -> bool:
     """Whether the records of a node take nearly all memory that they may."""
-    limit = node.status.get("memory_max", 0)
-    by_rows = node.status.get("row_bytes", 0) * PERMILLE / ROWS_PERMILLE
-    is_full = bool(limit) and max(node.status["memory_bytes"], by_rows) > MEMORY_SHARE_MAX * limit
-    return is_full or bool(_protected_bytes(node))
+    status = node.status
+    return bool(_protected_bytes(node)) or any(
+        status.get(limit) and status[used] > MEMORY_SHARE_MAX * status[limit]
+        for used, limit in (("memory_bytes", "memory_max"), ("row_bytes", "row_bytes_max"))
+    )
 
 
 def _evicted_share(nodes: Sequence[NodeAnswers]) -> float:

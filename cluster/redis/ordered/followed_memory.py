@@ -31,6 +31,7 @@ class FollowedMemory:
             is_full=lambda: self._room.is_full,
             is_overrun=lambda: self._room.is_overrun,
             room_bytes=self._room_bytes,
+            growth_bytes=lambda: max(0, self._room.row_bytes_max - self._size_bytes),
             size_of=lambda each: dict(self._room.sizes).get(each),
             free_bytes=lambda: self._room.free_bytes,
         )

@@ -478,6 +478,7 @@ class RowRoom:
     room_bytes: int = UNLIMITED_BYTES
     free_bytes: int = UNLIMITED_BYTES
     sizes: tuple[tuple[str, int], ...] = ()
+    row_bytes_max: int = UNLIMITED_BYTES
 
 
 @attrs.frozen

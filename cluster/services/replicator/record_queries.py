@@ -158,10 +158,12 @@ class RecordQueries:
         Returns:
             records: records in the table; further fields that begin with `records_`, such as
                 `records_bytes`, describe its contents.
+            row_bytes_max: the limit on the rows of ordered databases, or 0 if there is none.
             clock_refused: clock readings in frames and writes that were too far ahead.
         """
         of_table = attrs.asdict(self._replicas.table.statistics())
         record_count = of_table.pop("records")
+        limit = self._replicas.memory_limit
         ctx.answer(
             message,
             {
@@ -172,6 +174,7 @@ class RecordQueries:
                 **attrs.asdict(self._recovery_counters),
                 "records": record_count,
                 **{f"records_{name}": value for name, value in of_table.items()},
+                "row_bytes_max": limit.row_bytes_max if limit else 0,
                 "clock_refused": self._clock.refused,
             },
         )

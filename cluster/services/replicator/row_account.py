@@ -50,5 +50,7 @@ class RowAccount:
             # Leaders count the commands that they refuse.
             limit.refusals.value += is_full and not self._was_full
         self._was_full = is_full
-        room = RowRoom(is_full, is_overrun, room_bytes, free_bytes, self._sizes.known())
-        self._ordered.tell_control(room)
+        row_bytes_max = limit.row_bytes_max if limit else UNLIMITED_BYTES
+        self._ordered.tell_control(
+            RowRoom(is_full, is_overrun, room_bytes, free_bytes, self._sizes.known(), row_bytes_max)
+        )

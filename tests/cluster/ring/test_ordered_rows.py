@@ -218,11 +218,14 @@ async def test_a_node_becomes_ready_although_its_ordered_actor_crashes():
         await cluster.serving("n3")
 
 
+@pytest.mark.parametrize(("eviction", "memory_max_bytes"), [("none", 500_000), ("lfu", 680_000)])
 @virtual()
-async def test_a_plan_is_refused_if_a_database_would_not_fit_its_new_owner():
+async def test_a_plan_is_refused_if_a_database_would_not_fit_its_new_owner(
+    eviction, memory_max_bytes
+):
     async with ordered() as (cluster, connect):
         await fill(connect, [16], "v" * 600_000)
-        await add_guest(cluster, "n4", memory_max_bytes=500_000)
+        await add_guest(cluster, "n4", memory_max_bytes=memory_max_bytes, eviction=eviction)
         with pytest.raises(InvalidValue, match=r"n4 would need about 6\d{5} bytes .* holds whole"):
             await cluster.ask("n1", "plan", replace="n3=n4")
 

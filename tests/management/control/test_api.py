@@ -70,6 +70,7 @@ async def test_status():
             "keyspace_events": "",
             "ordered_records": 0,
             "row_bytes": 0,
+            "row_bytes_max": 0,
             "logs": [],
             "memory_size": 0,
             "records": 1,

@@ -273,6 +273,13 @@ def test_a_wrong_clock_is_found_by_the_nodes_though_their_answers_are_slow():
     assert (clocks.check, clocks.seen) == ("clocks agree", "n2 is 400 ms behind most others")
 
 
+@pytest.mark.parametrize(("row_mib_max", "words"), [(17, ["LOOK"]), (20, [])])
+def test_rows_are_compared_with_their_own_limit(row_mib_max, words):
+    sizes = {"memory_max": 20 * MIB, "memory_bytes": 16 * MIB, "row_bytes": 16 * MIB}
+    problems = found(seen_by("n1", row_bytes_max=row_mib_max * MIB, **sizes))
+    assert [word for word, _, _ in problems] == words
+
+
 @pytest.mark.parametrize(("keys", "is_ordered"), [(3, True), (50_000, False)])
 def test_ordered_databases_that_fill_the_memory_are_named(keys, is_ordered):
     sizes = {"memory_max": 20 * MIB, "memory_bytes": 19 * MIB, "ordered_records": 900}

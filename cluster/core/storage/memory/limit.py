@@ -236,11 +236,17 @@ class MemoryLimit:
         grows = self._table.growth(keys, records)
         return grows <= 0 or self._table.held_bytes + grows <= self.hard_max or self._refuse()
 
+    @property
+    def row_bytes_max(self) -> int:
+        """The size of the rows above which the node is full, whatever else it can evict."""
+        if not self.evicts:
+            return self.bytes_max
+        return max(self.bytes_max - self._table.protected_bytes, 0) * ROWS_PERMILLE // PERMILLE
+
     def has_room_for_rows(self) -> bool:
         """Whether ordered databases may grow. Rows cannot wait, so eviction starts at once."""
         table = self._table
-        left_bytes = max(self.bytes_max - table.protected_bytes, 0)
-        if self.evicts and table.row_bytes > left_bytes * ROWS_PERMILLE // PERMILLE:
+        if self.evicts and table.row_bytes > self.row_bytes_max:
             return False
         held = table.held_bytes
         if held <= self.bytes_max or self.is_undersized:

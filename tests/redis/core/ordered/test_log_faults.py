@@ -25,7 +25,7 @@ class World(hostile.World):
 
     def __init__(self, **options):
         self.sent, self.is_lost, self.overrun = [], lambda *_: False, set()
-        self.full = set()
+        self.full, self.growth_bytes = set(), 1_000_000
         super().__init__(0, **options)
         self.is_hostile = False
         self.toggle_link("n1", "n3")
@@ -37,7 +37,9 @@ class World(hostile.World):
 
     def restart(self, name):
         self.host_options["memory"] = RowMemory(
-            is_overrun=lambda: name in self.overrun, is_full=lambda: name in self.full
+            is_overrun=lambda: name in self.overrun,
+            is_full=lambda: name in self.full,
+            growth_bytes=lambda: self.growth_bytes,
         )
         super().restart(name)
         outbox = self.nodes[name]._host.outbox
@@ -161,6 +163,18 @@ def test_a_leader_keeps_no_image_for_an_owner_that_it_cannot_reach():
     world.toggle_link("n1", "n3")
     world.run_for(0.1)
     assert follower.copy is None
+
+
+@pytest.mark.parametrize(("growth_bytes", "is_kept"), [(1_000_000, True), (0, False)])
+def test_the_backlog_for_a_copy_does_not_make_the_leader_full(growth_bytes, is_kept):
+    world = World()
+    world.growth_bytes = growth_bytes
+    world.fill()
+    world.is_lost = is_copy
+    world.lose_disk("n3")
+    world.run_for(HEARTBEAT_S + 0.1)
+    world.fill()
+    assert (world.replica("n1").log.entries_bytes > 30_000) == is_kept
 
 
 def test_a_member_with_too_little_memory_keeps_its_rows_when_a_term_begins():

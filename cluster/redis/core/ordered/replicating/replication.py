@@ -186,7 +186,8 @@ class Replication:
         """
         followers, more_bytes = self.followers.values(), 0
         if any(x.status and (x.is_transferring or x.copy or x.is_imaging) for x in followers):
-            backlog_bytes = min(self._log.table.size_bytes, self._host.memory.room_bytes())
+            table, memory = self._log.table, self._host.memory
+            backlog_bytes = min(table.size_bytes, memory.room_bytes(), memory.growth_bytes())
             more_bytes = max(self._large_bytes, backlog_bytes)
         self._replica.trim(self._shared if followers else self._log.committed, more_bytes)
 
