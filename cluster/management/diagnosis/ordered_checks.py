@@ -8,6 +8,7 @@ from cluster.management.diagnosis.advice import as_consequence, for_failing_disk
 from cluster.management.diagnosis.answers import Answer, database_text
 from cluster.management.diagnosis.findings import Check, Finding, judged, named
 from cluster.management.diagnosis.node_answers import DAY_S, age_text
+from cluster.management.diagnosis.redis_checks import long_scripts
 from cluster.management.diagnosis.situation import Situation
 from cluster.parsing.values import size_text
 
@@ -70,7 +71,10 @@ def check_ordered(situation: Situation, answer: Answer) -> Finding:
     problems = [*_of_data(situation, rows), *_of_owners(situation)]
     if unread := answer.error or named(database_text(each) for each in rows if "error" in each):
         advice = "if this persists, look for owners that are slow, or have trouble with their disks"
-        advice = as_consequence(situation) if situation.is_broken else advice
+        if situation.is_broken:
+            advice = as_consequence(situation)
+        elif long := long_scripts(situation.nodes):
+            advice = f"first split the long script on {named(long, ', ')}, which reads wait for"
         headline = "Ordered databases cannot be read now"
         problems.append(_Problem(headline, unread, advice, is_warning=True))
     if not problems:

@@ -42,7 +42,7 @@ _MENDED_BY_OPTIONS: Final = (RefusalReason.WRONG_DATABASE, RefusalReason.TOO_LAR
 
 def check_redis(situation: Situation) -> Iterator[Finding]:
     """Report each reason for which commands were refused lately, and long scripts."""
-    yield from _long_scripts(situation.nodes)
+    yield from _check_scripts(situation.nodes)
     for reason, (check, headline) in REFUSAL_CHECKS.items():
         if seen := _refused(situation.nodes, reason):
             advice = ADVICE[reason]
@@ -53,9 +53,14 @@ def check_redis(situation: Situation) -> Iterator[Finding]:
             yield judged(check, seen, advice, headline=headline, is_warning=True)
 
 
-def _long_scripts(nodes: Sequence[NodeAnswers]) -> Iterator[Finding]:
+def long_scripts(nodes: Sequence[NodeAnswers]) -> dict[str, float]:
+    """Return the duration of the longest script of each node that has recently run a long one."""
     longest_s = {each.id: each.metric("ordered_script_seconds") for each in nodes}
-    if long := {node: took_s for node, took_s in longest_s.items() if took_s >= LONG_SCRIPT_S}:
+    return {node: took_s for node, took_s in longest_s.items() if took_s >= LONG_SCRIPT_S}
+
+
+def _check_scripts(nodes: Sequence[NodeAnswers]) -> Iterator[Finding]:
+    if long := long_scripts(nodes):
         yield judged(
             "scripts are short",
             named(f"one has run for {took_s:.1f} s on {x}" for x, took_s in long.items()),

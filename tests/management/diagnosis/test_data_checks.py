@@ -273,6 +273,16 @@ def test_a_wrong_clock_is_found_by_the_nodes_though_their_answers_are_slow():
     assert (clocks.check, clocks.seen) == ("clocks agree", "n2 is 400 ms behind most others")
 
 
+@pytest.mark.parametrize(
+    ("script_s", "cause"), [(0, "trouble with their disks"), (3, "the long script on n1")]
+)
+def test_an_unreadable_database_is_blamed_on_a_long_script_if_there_is_one(script_s, cause):
+    asked = seen_by("n1", metrics=[("ordered_script_seconds", script_s)])
+    rows = [{"database": 16, "error": "no answer", "is_damaged": False}]
+    [(_, _, advice)] = found(attrs.evolve(asked, databases=Answer(NODES[0], {"databases": rows})))
+    assert cause in advice
+
+
 @pytest.mark.parametrize(("row_mib_max", "words"), [(17, ["LOOK"]), (20, [])])
 def test_rows_are_compared_with_their_own_limit(row_mib_max, words):
     sizes = {"memory_max": 20 * MIB, "memory_bytes": 16 * MIB, "row_bytes": 16 * MIB}

@@ -376,7 +376,11 @@ _ROWS = (
     ),
     Incident(
         long_script,
-        Cause({"scripts are short", "long_script", "script"}, FAILED_CALLS, slow_s=1.0),
+        Cause(
+            {"scripts are short", "long_script", "script"},
+            {*FAILED_CALLS, "ordered databases"},
+            slow_s=1.0,
+        ),
     ),
     Incident(
         repeated_pauses,

@@ -24,7 +24,7 @@ pytestmark = [
 ]
 
 PEAK_MIB_MAX = 270
-"""The node takes about 235 MiB, and 290 or more if the answers of closed connections stay."""
+"""The node takes about 260 MiB, and 290 or more if the answers of closed connections stay."""
 
 
 def peak_mib(node):
