@@ -24,8 +24,8 @@ from cluster.core.ring.cluster_ids import Introduction, are_strangers
 from cluster.core.ring.ring_spec import check_address
 from cluster.core.types import CoreError, check_node_id
 
-RELEASE: Final = (0, 11, 0)
-OLDEST_RELEASE: Final = (0, 10, 0)
+RELEASE: Final = (0, 12, 0)
+OLDEST_RELEASE: Final = (0, 11, 0)
 """The oldest release whose nodes and clients can work with this one."""
 
 PROTOCOL_VERSION_MIN: Final = 1

@@ -30,7 +30,7 @@ MINE = LocalNode(
     address="n1:7946",
 )
 OURS = ".".join(map(str, RELEASE))
-ADVICE = "needs at least 0.10.0: upgrade one release at a time (docs/operating/upgrading.md)"
+ADVICE = "needs at least 0.11.0: upgrade one release at a time (docs/operating/upgrading.md)"
 
 PEER = [51, 1, 1, "blue", "peer", "n2", 200, 1024, 3, "n2:7946", True, b"", "", True]
 OLD_PEERS = {
@@ -78,8 +78,14 @@ def test_a_peer_before_0_10_is_refused(release):
     )
 
 
-def test_a_peer_of_0_10_is_accepted():
-    assert isinstance(answer_to([*OLD_PEERS["0.9.0"], [], [], [0, 10, 0]]), Welcome)
+def test_a_peer_of_0_10_is_refused():
+    assert answer_to([*OLD_PEERS["0.9.0"], [], [], [0, 10, 0]]) == Reject(
+        f"node n2 runs release 0.10.0, but node n1 runs {OURS} and {ADVICE}"
+    )
+
+
+def test_a_peer_of_0_11_is_accepted():
+    assert isinstance(answer_to([*OLD_PEERS["0.9.0"], [], [], [0, 11, 0]]), Welcome)
 
 
 def test_a_client_before_0_10_is_refused():
@@ -100,8 +106,13 @@ def test_a_dialler_refuses_a_node_before_0_10(release, hello, name):
     )
 
 
-def test_a_dialler_accepts_a_node_of_0_10():
-    welcome = dial(client_hello(5), [*OLD_NODES["0.9.0"], [0, 10, 0]])
+def test_a_dialler_refuses_a_node_of_0_10():
+    with pytest.raises(HandshakeRefused, match=r"node n2 runs release 0\.10\.0, but this client"):
+        dial(client_hello(5), [*OLD_NODES["0.9.0"], [0, 10, 0]])
+
+
+def test_a_dialler_accepts_a_node_of_0_11():
+    welcome = dial(client_hello(5), [*OLD_NODES["0.9.0"], [0, 11, 0]])
     assert welcome.node_id == "n2"
 
 
@@ -110,5 +121,5 @@ def test_a_stated_release_is_compared_by_its_numbers():
     assert refusal == Reject(
         f"the client runs release 0.8.12, but node n1 runs {OURS} and {ADVICE}"
     )
-    for release in ([0, 10, 0], [0, 12, 0], [1, 0, 0]):
+    for release in ([0, 11, 0], [0, 13, 0], [1, 0, 0]):
         assert isinstance(judge(attrs.evolve(client_hello(5), release=release), MINE), Welcome)

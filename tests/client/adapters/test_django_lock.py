@@ -184,20 +184,6 @@ def test_nodes_do_not_keep_the_lock_of_the_next_holder():
     holds(scenario)
 
 
-def test_older_nodes_are_not_asked_to_keep_a_lock():
-    async def scenario(world):
-        holder = world.start_worker(in_a_block)
-        await world.sleep(2 * LOCK_TTL_S)
-        assert await world.run_worker(is_locked)
-        with world.pause(holder.name):
-            await world.sleep(GONE_S)
-            assert not await world.run_worker(is_locked)
-        await world.crash(holder.name)
-
-    with patch("cluster.wire.handshake.RELEASE", (0, 10, 0)):
-        holds(scenario)
-
-
 def test_a_block_with_a_timeout_is_not_renewed():
     def work():
         with pytest.raises(LockNotOwnedError), backend().lock("job", timeout=5):
