@@ -479,6 +479,7 @@ class RowRoom:
     free_bytes: int = UNLIMITED_BYTES
     sizes: tuple[tuple[str, int], ...] = ()
     row_bytes_max: int = UNLIMITED_BYTES
+    has_import_room: bool = True
 
 
 @attrs.frozen

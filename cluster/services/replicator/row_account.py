@@ -51,6 +51,10 @@ class RowAccount:
             limit.refusals.value += is_full and not self._was_full
         self._was_full = is_full
         row_bytes_max = limit.row_bytes_max if limit else UNLIMITED_BYTES
+        has_import_room = limit is None or limit.has_room_for_imported_rows()
+        sizes = self._sizes.known()
         self._ordered.tell_control(
-            RowRoom(is_full, is_overrun, room_bytes, free_bytes, self._sizes.known(), row_bytes_max)
+            RowRoom(
+                is_full, is_overrun, room_bytes, free_bytes, sizes, row_bytes_max, has_import_room
+            )
         )

@@ -255,6 +255,11 @@ class MemoryLimit:
             self.kept_for_resend = max(self.kept_for_resend, self.bytes_max - self.begins_max)
         return self.can_make_room and held <= self.hard_max
 
+    def has_room_for_imported_rows(self) -> bool:
+        """Whether an import may add rows. A backup includes what workers wrote to a full node."""
+        # A `ContainerLimit` raises `hard_max` for as long as any memory is free.
+        return self._table.held_bytes <= self.bytes_max * HARD_PERMILLE // PERMILLE
+
     def refuses_rows(self) -> bool:
         """Whether this node is undersized and has no room for more rows. A refusal is counted."""
         is_overrun = self.is_undersized and self._table.held_bytes > self.hard_max

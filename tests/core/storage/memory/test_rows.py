@@ -68,3 +68,4 @@ def test_rows_stop_growing_when_the_container_is_down_to_its_reserve():
     assert limit.has_room_for_rows()
     table.count_rows(5 * MIB)
     assert not limit.has_room_for_rows()
+    assert not limit.has_room_for_imported_rows()

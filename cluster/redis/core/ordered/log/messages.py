@@ -94,6 +94,7 @@ class LogStatus:
         is_full: whether it has no memory for more rows.
         is_failing: whether its disk does not work.
         is_overrun: whether it is too small for the database, and refuses entries and copies.
+        has_import_room: whether it has memory for imported keys, even if it is full.
     """
 
     term: int
@@ -109,6 +110,7 @@ class LogStatus:
     is_full: bool
     is_failing: bool
     is_overrun: bool
+    has_import_room: bool = False
 
 
 @attrs.define
@@ -155,6 +157,7 @@ _WRITERS: Final = {
 }
 _SCALARS: Final = int, bool, str, bytes
 _FIELD_COUNTS: Final = [len(attrs.fields(each)) for each in _CLASSES]
+_DEFAULTS: Final = [[field.default for field in attrs.fields(each)] for each in _CLASSES]
 
 
 def _type_check(kind: Any) -> Callable[[Any], bool]:
@@ -186,12 +189,13 @@ def written(message: LogMessage) -> bytes:
 
 
 def message_in(data: bytes) -> LogMessage:
-    """Decode a message. Fields that a later release has added are ignored.
+    """Decode a message. Unknown fields are ignored, and those with a default may be missing.
 
     Raises `ValueError`, `TypeError` or `IndexError` if it is invalid.
     """
     tag, *fields = msgpack.unpackb(memoryview(data)[len(MARK) :], use_list=False)
     del fields[_FIELD_COUNTS[tag] :]
+    fields += _DEFAULTS[tag][len(fields) :]
     if not _CHECKS[tag](fields):
         raise TypeError(f"a field of {_CLASSES[tag].__name__} has the wrong type")
     message: LogMessage = _CLASSES[tag](*fields)

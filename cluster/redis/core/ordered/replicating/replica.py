@@ -293,6 +293,7 @@ class LogReplica:
             term, log.origin, self._number, self.life, log.last, max(log.applied, self._agreed),
             log.committed, self.saved, self._joiner.received, self._copied,
             self._host.memory.is_full(), bool(self.disk_failure), self._retry_at < inf,
+            self._host.memory.has_import_room(),
         )  # fmt: skip
 
     # ------------------------------------------------------------------ the disk and the ring

@@ -147,6 +147,13 @@ class Replication:
                     return True
         return self._host.memory.is_full() or self._host.memory.is_overrun()
 
+    @property
+    def has_import_room(self) -> bool:
+        """Whether all owners, including the full ones, have memory for imported keys."""
+        statuses = filter(None, (each.status for each in self.followers.values()))
+        followers_have = all(each.has_import_room for each in statuses if each.is_full)
+        return followers_have and self._host.memory.has_import_room()
+
     def lags(self) -> tuple[OwnerLag, ...]:
         """Return how far the other owners are behind."""
         return tuple([each.lag(self._log, self._scheduler.now) for each in self.followers.values()])

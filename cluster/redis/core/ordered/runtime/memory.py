@@ -15,6 +15,7 @@ class RowMemory:
     Attributes:
         note_use: called with the size of all rows and log entries that this node holds.
         is_full: returns whether leaders must refuse commands that add data.
+        has_import_room: returns whether they may still accept imported keys then.
         is_overrun: returns whether this node must refuse entries and copies that add data. Only an
             undersized node does. It never reports that it is full, so the other owners continue.
         room_bytes: returns how many more bytes of rows fit, once cached values have been evicted
@@ -27,6 +28,7 @@ class RowMemory:
 
     note_use: Callable[[int], None] = lambda _: None
     is_full: Callable[[], bool] = lambda: False
+    has_import_room: Callable[[], bool] = lambda: False
     is_overrun: Callable[[], bool] = lambda: False
     room_bytes: Callable[[], int] = lambda: UNLIMITED_BYTES
     growth_bytes: Callable[[], int] = lambda: UNLIMITED_BYTES
