@@ -1,15 +1,15 @@
 """The reserved keys of ordered databases, and how the store treats them.
 
 Each database has a register that names its leader and in-sync owners. Its rows are not in the
-store. Release 0.10.0 stored them in *pages*, and its leaders keep writing pages and *room keys* to
-upgraded owners until the last such node has stopped. All these keys are:
+store. Releases up to 0.10.0 stored them in *pages*, which stay until the database has been
+converted. All these keys are:
 
 * **Private and hidden.** Only the node's own `ordered` actor reads and writes them
   (`replicator.replication.admission`). Scans skip them unless their prefix is requested
   (`storage.scanning`).
 * **Never evicted**, and not covered by watermarks (`storage.memory.watermarks`).
-* **Always admitted**, because a full database still needs a leader. A full node refuses only room
-  keys, and an undersized node refuses only the other reserved keys (`storage.memory.limit`).
+* **Always admitted**, because a full database still needs a leader. Only an undersized node refuses
+  them (`storage.memory.limit`).
 * **Saved to disk** before a node replies about them (`services.replicator.held_replies`).
 
 They never share a round with ordinary keys, which would otherwise wait for the disk or bypass the

@@ -159,7 +159,7 @@ async def take_survey(shell: Shell) -> Survey:
     holder = holder_of_ordered(statuses)
     databases = None
     if holder:
-        (databases,) = await ask_all(shell, [holder], "databases", check=True)
+        (databases,) = await ask_all(shell, [holder], "databases")
     unreachable = [each for each in answers if each.body is None]
     samples = {
         each.member.id: [sample_of(row) for row in each.body["history"]["samples"]]

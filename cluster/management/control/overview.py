@@ -215,7 +215,7 @@ class Overview:
         if (holder := holder_of_ordered(statuses)) is None:
             return None
         try:
-            return Answer(holder, await self._answer("databases", {"check": True}, limit_s))
+            return Answer(holder, await self._answer("databases", {}, limit_s))
         except ClusterError as error:
             return Answer.failed(holder, error)
 

@@ -17,8 +17,7 @@ def story_body(trace: TraceLog) -> dict[str, Any]:
 
     `anchor_s` added to the times of the episodes is the wall clock. `dropped_until_s` is the wall
     clock up to which the node may have dropped episodes; None if it has all since its start.
-    The `evidence` of each episode is in a separate list, because commands of release 0.10.0 refuse
-    an episode with unknown fields.
+    The `evidence` of each episode is in a separate list.
     `now_s` is the current time, and `clock` the `ClockCheck` by which all these were corrected.
     """
     trace.kept.sift()

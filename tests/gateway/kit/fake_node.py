@@ -18,7 +18,7 @@ from cluster.core.telemetry.slow_requests import SlowRequest
 from cluster.environment import SimulatedEnvironment
 from cluster.gateway.access.identity_file import Identities
 from cluster.management.control.api import ControlApi
-from cluster.redis.messages import GetQueues, ListDatabases, ListOldPeers
+from cluster.redis.messages import GetQueues, ListDatabases
 from cluster.services.messages.front_door import (
     ConnectedClient,
     GetClientAddresses,
@@ -111,7 +111,7 @@ class Ordered(Behaviour):
     """No ordered database has been used."""
 
     def receive(self, ctx, message):
-        assert isinstance(message, ListDatabases | ListOldPeers | GetQueues)
+        assert isinstance(message, ListDatabases | GetQueues)
         ctx.reply({} if isinstance(message, ListDatabases) else [])
 
 

@@ -33,7 +33,7 @@ class BrowsedOrdered:
     async def next_used(self, after: int) -> int | None:
         """The first database that was used and has a higher number."""
         used = await self._reader.used(self._timeout_s)
-        return min((each for each in used.registrations if each > after), default=None)
+        return min((each for each in used if each > after), default=None)
 
     async def page(
         self, database: int, glob: bytes, cursor: str, asker: Identity

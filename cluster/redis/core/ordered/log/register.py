@@ -3,7 +3,7 @@
     leader (64 bytes, padded with zeros) | format (1) | content
 
 In format 2, the content is a msgpack array of the other fields of `Registration`. Format 1 is the
-head of a tree of pages, as releases up to 0.10.0 wrote it. They refuse any other format.
+head of a tree of pages, as releases up to 0.10.0 wrote it.
 """
 
 from typing import Final
@@ -17,9 +17,6 @@ from cluster.redis.core.ordered.packing import UnpackError
 
 VALUE_BYTES_MIN: Final = 1024
 """The least `--value-max`, which has to hold a registration."""
-
-LOG_RELEASE: Final = (0, 11, 0)
-"""The first release that knows format 2."""
 
 HAS_PAGES: Final = bytes(NODE_ID_CHARS_MAX)
 """An old head without content."""

@@ -23,6 +23,5 @@ def send_by(
 
 def ways_to(host: OrderedHost, node: NodeId) -> list[NodeId]:
     """Return the direct way to a node, and some others to try."""
-    old_peers = host.old_peers()
-    relays = [each for each in host.reachable if each != node and each not in old_peers]
+    relays = [each for each in host.reachable if each != node]
     return [DIRECT, *host.rng.sample(relays, min(len(relays), RELAYS_MAX))]
