@@ -190,9 +190,12 @@ class Cache(BaseCache):
         return self in of_app and other in of_app
 
     def inc(self, key: str, delta: int = 1) -> int:
-        """Atomically increment an integer, treating a missing key as 0."""
+        """Atomically increment an integer, treating a missing key as 0.
+
+        As in cachelib's Redis backend, a new counter never expires, and others keep their expiry.
+        """
         store = self._store
-        return store.client.incr(self._front + key, delta, self._ttl(None), timeout=store.left_s)
+        return store.client.incr(self._front + key, delta, ttl=None, timeout=store.left_s)
 
     def dec(self, key: str, delta: int = 1) -> int:
         """Atomically decrement an integer, treating a missing key as 0."""

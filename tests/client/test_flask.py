@@ -1,6 +1,7 @@
 """How Flask-Caching uses the settings of an application."""
 
 import datetime as dt
+from math import inf
 from weakref import WeakSet
 
 import pytest
@@ -87,6 +88,15 @@ def test_each_application_of_a_factory_can_clear_its_cache(backend):
     earlier.set("page", 1)
     assert later.clear()
     assert earlier.get("page") is None
+
+
+@pytest.mark.slow
+def test_a_counter_expires_only_if_it_was_stored_with_a_timeout(backend):
+    cache = backend("shop_")
+    cache.add("attempts", 0, 600)
+    assert [cache.inc("orders"), cache.dec("stock"), cache.inc("attempts")] == [1, -1, 1]
+    assert cache._client.ttl("shop_orders") == cache._client.ttl("shop_stock") == inf
+    assert 300 < cache._client.ttl("shop_attempts") <= 600
 
 
 @pytest.mark.slow
