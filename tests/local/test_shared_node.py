@@ -188,9 +188,7 @@ def test_a_call_does_not_wait_for_a_slow_start_and_its_delete_follows(directory)
         framework = flask.Cache(slow, timeout=0.05)
         with pytest.raises(Timeout, match="still starting"):
             framework.delete("session")
-        store = framework._location._store
-        store._timeout_s = PATIENCE_S
-        store._old["flask_cache_session"] += PATIENCE_S  # a busy client's clock may lag
+        framework._location._store._timeout_s = PATIENCE_S
         loaded.set()
         block_until(lambda: cache.get("flask_cache_session") is None)
         framework._client.close()

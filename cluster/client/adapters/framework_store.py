@@ -3,7 +3,11 @@
 A failed write or delete must therefore not leave the old value behind. Otherwise a user who has
 logged out would be logged in again, or an outdated session would be served until it expires. If
 the error is permanent, the old value is deleted at once. After a temporary error, a thread
-deletes it as soon as the nodes answer. A value written after the failure is kept.
+deletes it as soon as the nodes answer.
+
+That thread deletes cached data of any age, since a miss is always allowed. It keeps Django locks,
+and state whose stamp is later than the failed call. A register's stamp can be `SUCCESSOR_MAX_MS`
+older than its write, so state that was written that soon after the call may be deleted too.
 """
 
 import copy
@@ -22,15 +26,14 @@ from cluster.client.blocking import Cache, Consistency, Entry, Stamp
 from cluster.client.drivers import host
 from cluster.client.drivers.background import result_of
 from cluster.client.drivers.on_threads import ThreadsDriver
-from cluster.client.drivers.time_check import check_time
-from cluster.client.machine.node_time import AGREE_MS
 from cluster.client.methods.calls import Calls, cluster_time_s
 from cluster.client.methods.error_log import warn
 from cluster.client.methods.loading.misses import Miss, begin_miss
 from cluster.client.methods.retry_pauses import PASSING
 from cluster.client.values import Duration, seconds_of
 from cluster.core.messages.operations import AtomicKind
-from cluster.core.storage.record import FIXED_LEASE_PREFIX, has_value, stamp_of
+from cluster.core.storage.protection import is_protected
+from cluster.core.storage.record import FIXED_LEASE_PREFIX, has_value, stamp_of, value_of
 from cluster.core.types import MS_PER_S
 from cluster.errors import (
     BatchError,
@@ -54,13 +57,8 @@ PAUSE_S: Final = 0.5
 LEFT_MIN_S: Final = 0.001
 """The timeout of a step when its call has no time left. Clients reject a timeout of 0."""
 
-OWN_S: Final = 0.5
-"""Clock skew allowance in seconds: an unanswered write may get a stamp up to this much older than
-the time at which it began.
-"""
-
 APART_S: Final = 0.05
-"""Clock skew allowance: a value written before a delete may be stamped up to this much later."""
+"""Clock skew allowance: state written before a failed call may be stamped up to this much later."""
 
 
 def is_lock(stored: Any) -> bool:
@@ -113,7 +111,7 @@ class FrameworkStore:
         self._process = 0
         """The id of the process that `_old` belongs to."""
         self._old: dict[str, float] = {}
-        """Maps keys that may hold an old value to the client time up to which values are old."""
+        """Maps keys that may hold an old value to the client time when the failed call began."""
         self._is_removing = threading.Lock()
         """Held by the thread that deletes old values."""
 
@@ -199,7 +197,7 @@ class FrameworkStore:
 
     def set(self, key: str, stored: Any, ttl: float | None) -> None:
         """Store a value. If that fails, the old value is deleted."""
-        with self._removing_old_if_it_fails([key], -OWN_S):
+        with self._removing_old_if_it_fails([key]):
             self.client.set(key, stored, ttl, timeout=self.left_s)
 
     def add(self, key: str, stored: Any, ttl: float | None, evictable: bool | None = None) -> bool:
@@ -216,7 +214,7 @@ class FrameworkStore:
 
     def set_many(self, items: Mapping[str, Any], ttl: float | None) -> None:
         """Store several values in one batch."""
-        with self._removing_old_if_it_fails(items, -OWN_S):
+        with self._removing_old_if_it_fails(items):
             self.client.set_many(items, ttl, timeout=self.left_s)
 
     def delete(self, key: str) -> bool:
@@ -225,7 +223,7 @@ class FrameworkStore:
         The atomic step is skipped for an absent key, because it makes later writes of the key more
         expensive. An ordinary delete then stops running loads from storing their results.
         """
-        with self._removing_old_if_it_fails([key], APART_S):
+        with self._removing_old_if_it_fails([key]):
             try:
                 record = self._deciding_record(key, self.left_s / 2)
             except ClusterError:
@@ -259,7 +257,7 @@ class FrameworkStore:
     def delete_many(self, keys: Iterable[str]) -> None:
         """Delete several keys in one batch."""
         keys = list(keys)
-        with self._removing_old_if_it_fails(keys, APART_S):
+        with self._removing_old_if_it_fails(keys):
             self.client.delete_many(keys, timeout=self.left_s)
 
     # ---------------------------------------------------------------- loading
@@ -290,23 +288,17 @@ class FrameworkStore:
     # ---------------------------------------------------------------- old values
 
     @contextmanager
-    def _removing_old_if_it_fails(self, keys: Iterable[str], margin_s: float) -> Iterator[None]:
-        """Run a block that writes or deletes keys. If it fails, delete their old values.
-
-        Args:
-            keys: the keys that the block writes or deletes.
-            margin_s: values written up to this many seconds after the block began count as old. It
-                may be negative.
-        """
+    def _removing_old_if_it_fails(self, keys: Iterable[str]) -> Iterator[None]:
+        """Run a block that writes or deletes keys. If it fails, delete their old values."""
         begun_at = host.now()
         try:
             yield
         except ClusterError as error:
             failed = error.errors if isinstance(error, BatchError) else dict.fromkeys(keys, error)
-            self._remember_old(failed, begun_at + margin_s)
+            self._remember_old(failed, begun_at)
             error.after(Effect.UNKNOWN)  # the old values are deleted, now or later
             raise
-        self._forget(keys, begun_at + APART_S)
+        self._forget(keys, begun_at)
 
     def _forget(self, keys: Iterable[str], until: float) -> None:
         """Stop tracking these keys, except those whose time in `_old` is later than `until`.
@@ -326,7 +318,7 @@ class FrameworkStore:
 
         Args:
             failed: the errors by key.
-            at: values written until this time, on the client's clock, count as old.
+            at: when the failed call began, on the client's clock.
         """
         if self._process != os.getpid():  # after a fork: the parent removes its own old values
             self._process, self._old, self._is_removing = os.getpid(), {}, threading.Lock()
@@ -379,33 +371,19 @@ class FrameworkStore:
         return True
 
     def _remove_old(self, key: str) -> None:
-        """Delete the value that a key had when a write or delete failed, but not a newer one.
-
-        A stamp in the future, as after clocks were set back, does not show when its value was
-        written. Such a value is deleted too, because a miss is better than a stale hit.
-        """
+        """Delete a key's value after a failed write or delete, unless it is a lock or new state."""
         at = self._old.get(key)
         if at is None:
             return
-        client, driver = self.client, self.client._driver  # noqa: SLF001 - as above
-        # The nodes read their clocks after this. Time measured once they have answered could
-        # include a stall, which would date the failure too early and spare the old value.
-        elapsed_s = driver.now() - at
-        try:
-            entry = self.deciding_entry(key, self.left_s)
-        except InvalidValue:
-            client.delete(key, timeout=self.left_s)
-        else:
-            result_of(check_time(driver))
-            now_s = cluster_time_s(driver)
-            failed_s = now_s - elapsed_s
-            latest_s = now_s + AGREE_MS / MS_PER_S
-            if entry is None:
-                level = self._deciding_level
-                result_of(self._calls._read_to_delete(key, level, self.left_s, "delete"))  # noqa: SLF001 - as above
-            elif not failed_s <= entry.stamp.wall_ms / MS_PER_S <= latest_s:
-                client.delete(key, expected=entry.stamp, timeout=self.left_s)
-        self._old.pop(key, None)
+        level = self._deciding_level
+        record = result_of(self._calls._read_to_delete(key, level, self.left_s, "delete"))  # noqa: SLF001 - of this package
+        if has_value(record) and not is_lock(value_of(record)):
+            stamp, driver = Stamp(stamp_of(record)), self.client._driver  # noqa: SLF001 - as above
+            # The nodes' time is from their last answer, so a delay errs towards keeping state.
+            failed_s = cluster_time_s(driver) - (driver.now() - at)
+            if not is_protected(record) or stamp.wall_ms / MS_PER_S <= failed_s + APART_S:
+                self.client.delete(key, expected=stamp, timeout=self.left_s)
+        self._forget([key], at)
 
     def _give_up(self, key: str) -> None:
         if self._old.pop(key, None) is not None:

@@ -141,11 +141,8 @@ def test_delete_removes_the_key_even_when_reads_are_refused(town, store):
     ids=["delete", "delete_many", "set", "set_many"],
 )
 def test_after_a_change_that_failed_the_old_value_goes_as_soon_as_nodes_answer(
-    town, store, monkeypatch, change
+    town, store, change
 ):
-    # The old value counts as old at once, although a busy client may be behind the nodes' clock.
-    monkeypatch.setattr(framework_store, "OWN_S", -PATIENCE_S)
-    monkeypatch.setattr(framework_store, "APART_S", PATIENCE_S)
     store.set(KEY, "ada", 60)
     refuse(town)
     with pytest.raises((Unavailable, BatchError)):
@@ -176,39 +173,6 @@ def test_an_old_value_goes_although_its_stamp_is_ahead_of_the_time(town, store):
     serve(town)
     block_until(lambda: KEY not in store._old)
     assert store.get(KEY, None) is None
-
-
-@pytest.mark.slow
-def test_an_old_value_goes_although_the_process_stalls_after_reading_it(town, store, monkeypatch):
-    read = store.deciding_entry
-
-    def read_and_stall(key, timeout_s):
-        entry = read(key, timeout_s)
-        time.sleep(10 * framework_store.APART_S)
-        return entry
-
-    monkeypatch.setattr(store, "deciding_entry", read_and_stall)
-    monkeypatch.setattr(store, "_start_removing", lambda: None)
-    store.set(KEY, "ada", 60)
-    refuse(town)
-    with pytest.raises(Unavailable):
-        store.delete(KEY)
-    serve(town)
-    assert store.get(KEY, None) is None
-
-
-@pytest.mark.slow
-def test_a_retried_delete_keeps_a_value_written_since(town, store):
-    store.set(KEY, "ada", 60)
-    refuse(town)
-    with pytest.raises(Unavailable):
-        store.delete(KEY)
-    time.sleep(2 * framework_store.APART_S)
-    node = town.nodes[0]
-    node.table[KEY.encode()] = rec.make(node._stamp(), b"\x02grace", 0)
-    serve(town)
-    block_until(lambda: not store._old)
-    assert store.get(KEY, None) == "grace"
 
 
 def test_a_value_that_is_too_large_leaves_none(store):
@@ -308,7 +272,6 @@ def test_a_write_that_began_before_a_failed_delete_brings_nothing_back(town, sto
     store.set(KEY, "ada", 60)
 
     def logged_out_meanwhile(*_, timeout):
-        time.sleep(2 * framework_store.APART_S)
         refuse(town)
         with pytest.raises(Unavailable):
             store.delete(KEY)
@@ -321,8 +284,7 @@ def test_a_write_that_began_before_a_failed_delete_brings_nothing_back(town, sto
 
 
 @pytest.mark.slow
-def test_an_old_value_goes_though_the_owners_of_another_key_are_down(town, store, monkeypatch):
-    monkeypatch.setattr(framework_store, "APART_S", PATIENCE_S)
+def test_an_old_value_goes_though_the_owners_of_another_key_are_down(town, store):
     down = {b"other", KEY.encode()}
 
     def script(message):
