@@ -7,8 +7,8 @@
         }
     }
 
-All threads in a process share one client, which connects on first use. Integers and strings are
-stored as other clients store them. Everything else is pickled, as in Django's own backends.
+All threads in a process share one client, which connects on first use. Without a `serializer`,
+integers and strings are stored as other clients store them, and everything else is pickled.
 `MAX_ENTRIES` has no effect, because the nodes handle eviction.
 
 Every key begins with `KEY_PREFIX` and a colon, and `clear` deletes all keys with that prefix.
@@ -148,7 +148,7 @@ class Cache(BaseCache):
         stored = self._call_tolerantly(
             lambda: self._store.get(made, default, is_deciding=is_deciding), default
         )
-        return default if stored is default else loaded(self._objects, stored, default)
+        return loaded(self._objects, stored, default)
 
     def set(
         self,

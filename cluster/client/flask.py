@@ -4,8 +4,8 @@
     app.config["CACHE_ARGS"] = ["10.0.0.1:7946", "10.0.0.2:7946", "10.0.0.3:7946"]
 
 It is a cachelib backend, so it also works with other libraries that use cachelib. One cache per
-process is enough. Integers and strings are stored as other clients store them, and everything else
-is pickled.
+process is enough. Without a `serializer`, integers and strings are stored as other clients store
+them, and everything else is pickled.
 """
 
 import datetime as dt
@@ -116,8 +116,9 @@ class Cache(BaseCache):
     def get_many(self, *keys: str) -> list[Any]:
         """Return the values of several keys in one batch, with None for missing keys."""
         found = self._store.get_many([self._front + key for key in keys])
-        _versions_read.set({key: found[key] for key in found if key.endswith(_VERSION_SUFFIX)})
-        return [loaded(self._objects, found.get(self._front + key), None) for key in keys]
+        values = {key: loaded(self._objects, stored, None) for key, stored in found.items()}
+        _versions_read.set({key: values[key] for key in found if key.endswith(_VERSION_SUFFIX)})
+        return [values.get(self._front + key) for key in keys]
 
     def has(self, key: str) -> bool:
         """Whether a key exists."""
@@ -138,14 +139,15 @@ class Cache(BaseCache):
 
     def set_many(self, mapping: dict[str, Any], timeout: Timeout = None) -> list[Any]:
         """Store several values in one batch, and return their keys."""
-        items = {self._front + key: self._objects.stored(value) for key, value in mapping.items()}
+        values = {self._front + key: value for key, value in mapping.items()}
         store, ttl = self._store, self._ttl(timeout)
         for key, version in _versions_read.get({}).items():
-            if items.get(key) == version:
-                del items[key]
+            # Compare before serializing: encrypting a value twice gives different bytes.
+            if version is not None and values.get(key) == version:
+                del values[key]
                 store.client.expire(key, ttl, timeout=store.left_s)
         _versions_read.set({})
-        store.set_many(items, ttl)
+        store.set_many({key: self._objects.stored(value) for key, value in values.items()}, ttl)
         return list(mapping)
 
     def delete(self, key: str) -> bool:

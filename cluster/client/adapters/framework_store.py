@@ -71,8 +71,13 @@ def loaded(objects: Objects, stored: Any, default: Any) -> Any:
 
     That happens, for example, when a new version of the program no longer has the object's class.
     """
+    if stored is default:
+        return default
     if is_lock(stored):
         warn("a key that holds a lock was read, and counts as missing: give the lock its own name")
+        return default
+    if not objects.accepts(stored):
+        warn("a value that was stored without the serializer counts as missing: store it again")
         return default
     try:
         return objects.loaded(stored)

@@ -1,7 +1,8 @@
 """Stores objects of any type, for frameworks whose caches accept them.
 
-Integers are stored as counters, so that `incr` works on them, and strings are stored unchanged. All
-other objects are pickled, or encoded by the program's serializer, and stored as bytes.
+Integers are stored as counters, so that `incr` works on them. By default, strings are stored
+unchanged, and all other objects are pickled. A program's own serializer also encodes strings,
+because it may encrypt or sign them.
 """
 
 import pickle
@@ -33,21 +34,26 @@ class Objects:
     """Converts objects to cache values and back.
 
     Args:
-        serializer: encodes everything except 64-bit integers and strings. Defaults to pickle.
+        serializer: encodes everything except 64-bit integers. Defaults to pickle.
     """
 
     def __init__(self, serializer: Serializer | None = None) -> None:
         self._serializer: Final = serializer or Pickle()
+        self._is_default: Final = serializer is None
 
     def stored(self, value: Any) -> int | str | bytes:
         """Return the value to store for an object. Serializer exceptions propagate."""
         if type(value) is int and -AMOUNT_LIMIT <= value < AMOUNT_LIMIT:
             return value
-        if type(value) is str:
+        if type(value) is str and self._is_default:
             with suppress(UnicodeEncodeError):  # an unpaired surrogate needs the serializer
                 value.encode()
                 return value
         return dumped(self._serializer, value)
+
+    def accepts(self, stored: Any) -> bool:
+        """Return False for a value that has bypassed the program's serializer, and its checks."""
+        return self._is_default or type(stored) in (int, bytes)
 
     def loaded(self, stored: Any) -> Any:
         """Return the object for a stored value."""

@@ -1,5 +1,7 @@
 """The caches of Django and Flask when nodes fail, and when values cannot be read."""
 
+import enum
+import itertools
 import logging
 import pickle
 import signal
@@ -188,8 +190,8 @@ def test_a_value_that_is_too_large_leaves_none(store):
     assert store.get_many([KEY, "other"]) == {"other": "new"}
 
 
-def flask_cache(town):
-    return flask.Cache(*town.addresses, timeout=PATIENCE_S)
+def flask_cache(town, **options):
+    return flask.Cache(*town.addresses, timeout=PATIENCE_S, **options)
 
 
 def django_cache(town, **options):
@@ -247,6 +249,59 @@ def test_a_value_stored_with_another_serializer_is_a_miss(town, cache):
         made = cache.make_key(KEY) if hasattr(cache, "make_key") else cache._front + KEY
         other.set(made, {"visits": 1})
     assert cache.get(KEY) is None
+
+
+class Sealed:
+    """A serializer that never returns the same bytes twice, like one that encrypts."""
+
+    nonces = itertools.count()
+
+    def dumps(self, value):
+        return b"sealed %d %s" % (next(self.nonces), pickle.dumps(value).hex().encode())
+
+    def loads(self, data):
+        _, _, digits = data.split()
+        return pickle.loads(bytes.fromhex(digits.decode()))
+
+
+class Role(enum.IntEnum):
+    ADMIN = 1
+
+
+@pytest.fixture(params=[flask_cache, django_cache], ids=["flask", "django"])
+def sealed(request, town):
+    """A cache with a serializer, and the full name of its `KEY`."""
+    cache = request.param(town, serializer=Sealed())
+    with cache._client:
+        yield cache, cache.make_key(KEY) if hasattr(cache, "make_key") else cache._front + KEY
+
+
+def test_only_integers_bypass_a_serializer(sealed):
+    cache, made = sealed
+    for value in ("<p>page</p>", "", "7", b"raw", True, Role.ADMIN, 2**63, None, 1.5):
+        cache.set(KEY, value)
+        assert cache._client.get(made).startswith(b"sealed ")
+        assert (cache.get(KEY), type(cache.get(KEY))) == (value, type(value))
+    cache.set(KEY, 7)
+    assert cache._client.incr(made) == cache.get(KEY) == 8
+
+
+def test_a_value_that_has_bypassed_the_serializer_is_a_miss(sealed):
+    cache, made = sealed
+    for forged in ("<script>", b"<script>", {"is_admin": True}, True, 1.5):
+        cache._client.set(made, forged)
+        assert cache.get(KEY) is None
+        assert not (getattr(cache, "has_key", None) or cache.has)(KEY)
+
+
+def test_renewing_a_memoized_version_does_not_undo_its_replacement(town):
+    cache = flask_cache(town, serializer=Sealed())
+    with cache._client:
+        cache.set("price_memver", "old")
+        assert cache.get_many("price_memver") == ["old"]
+        cache.set("price_memver", "new")
+        cache.set_many({"price_memver": "old"})
+        assert cache.get("price_memver") == "new"
 
 
 @pytest.mark.slow
