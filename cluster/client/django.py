@@ -14,6 +14,8 @@ integers and strings are stored as other clients store them, and everything else
 Every key begins with `KEY_PREFIX` and a colon, and `clear` deletes all keys with that prefix.
 """
 
+import re
+import sys
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import nullcontext, suppress
 from math import inf
@@ -21,7 +23,6 @@ from typing import TYPE_CHECKING, Any, Final, Self
 
 from asgiref.sync import sync_to_async
 from django import conf
-from django.contrib.sessions.backends.base import SessionBase
 from django.contrib.sessions.backends.cache import KEY_PREFIX as SESSION_PREFIX
 from django.core.cache import caches
 from django.core.cache.backends.base import (
@@ -61,7 +62,7 @@ __all__ = ["Cache"]
 
 
 _ABSENT: Final = object()
-_SESSION_ID_CHARS: Final = 32
+_SESSION_ID: Final = re.compile(r"[a-z0-9]{32,}")
 _OUTAGE: Final = (*PASSING, NodeFailed)
 _RENDERED_PREFIXES: Final = ("views.decorators.cache.", "template.cache.")
 """Keys of pages and template fragments. After a miss, Django renders one and calls `set`."""
@@ -83,10 +84,11 @@ class Cache(BaseCache):
         location: a list or comma-separated string of addresses, a cluster URL, or
             `cluster.local.shared(directory)`. Defaults to `HYPERCACHE_URL`.
         params: this cache's Django settings. Its `OPTIONS` are the arguments of
-            `cluster.client.blocking.connect`, a `serializer` (class or dotted path), and
-            `ignore_errors`. With the latter, reads miss and writes are dropped while the cluster is
-            unavailable, and a warning is logged. `add`, `incr` and `decr` then return None. `clear`
-            and session creation still raise errors.
+            `cluster.client.blocking.connect`, a `serializer` (class or dotted path), the
+            `session_prefix` of an engine that builds its own keys, and `ignore_errors`. With the
+            latter, reads miss and writes are dropped while the cluster is unavailable, and a
+            warning is logged. `add`, `incr` and `decr` then return None. `clear` and session
+            creation still raise errors.
     """
 
     def __init__(self, location: str | Startable | Iterable[str], params: dict[str, Any]) -> None:
@@ -96,9 +98,12 @@ class Cache(BaseCache):
             options.pop(name, None)
         self._ignores_errors = bool(options.pop("ignore_errors", False))
         self._objects = Objects(_make_serializer(options.pop("serializer", None)))
+        self._session_prefix = options.pop("session_prefix", SESSION_PREFIX)
         self._nodes = nodes_in(location)
         self._options = tuple(sorted(options.items()))
         check_settings(self._nodes, options)
+        if not isinstance(self._session_prefix, str):
+            raise ImproperlyConfigured("CACHES, OPTIONS: 'session_prefix' must be a string")
         warn_about_project(__name__ + ".Cache")
         self._reverse_key = params.get("REVERSE_KEY_FUNCTION")
         self._front = f"{self.key_prefix}:"
@@ -127,7 +132,7 @@ class Cache(BaseCache):
     def get(self, key: Any, default: Any = None, version: int | None = None) -> Any:
         """Return the value of a key, or the default."""
         made = self._made_key(key, version)
-        if str(key).startswith(SESSION_PREFIX):  # both session engines write back what they read
+        if self._is_session(key):  # both session engines write back what they read
             with FreshReads():
                 return self._get(made, default, is_deciding=False)
         value = self._get(made, default, is_deciding=False)
@@ -138,7 +143,7 @@ class Cache(BaseCache):
     def has_key(self, key: Any, version: int | None = None) -> bool:
         """Whether a key holds a value or a lock."""
         made = self._made_key(key, version)
-        with FreshReads() if str(key).startswith(SESSION_PREFIX) else nullcontext():
+        with FreshReads() if self._is_session(key) else nullcontext():
             stored = self._call_tolerantly(lambda: self._store.get(made, _ABSENT), _ABSENT)
         if stored is _ABSENT:
             return False
@@ -182,19 +187,16 @@ class Cache(BaseCache):
     ) -> bool | None:
         """Store a value if the key is absent, and return whether it was stored.
 
-        Only one of several concurrent callers succeeds, across the cluster. A value of up to 128
-        bytes is protected from eviction, unless it is a dict, such as a session.
+        Only one of several concurrent callers succeeds, across the cluster. The value is never
+        evicted, unless it is a session.
         """
         made, ttl = self._made_key(key, version), self._ttl(timeout)
         stored = self._objects.stored(value)
         store = self._store
-        is_session = str(key).startswith(SESSION_PREFIX) or _is_session_key(str(key))
+        is_session = self._is_session(key)
 
         def add() -> bool:
-            if isinstance(value, dict) and not is_session:  # an engine may override `cache_key`
-                added = store.add_undeclared(made, stored, _finite(ttl))
-            else:
-                added = store.add(made, stored, _finite(ttl), evictable=is_session or None)
+            added = store.add(made, stored, _finite(ttl), evictable=is_session)
             if added and ttl == 0:
                 store.delete_many([made])
             return added
@@ -462,6 +464,11 @@ class Cache(BaseCache):
         made: str = self.make_and_validate_key(key, version)
         return made if self.key_func is default_key_func else self._front + made
 
+    def _is_session(self, key: Any) -> bool:
+        """Return whether a key has a session prefix, or belongs to the `SESSION_ENGINE`."""
+        key = str(key)
+        return key.startswith((SESSION_PREFIX, self._session_prefix)) or _is_of_engine(key)
+
     def _ttl(self, timeout: Any) -> float | None:
         """Convert a Django timeout to seconds. None means never, and 0 means immediately."""
         seconds = self.default_timeout if timeout is DEFAULT_TIMEOUT else timeout
@@ -495,13 +502,17 @@ def _project_caches() -> dict[str, Cache]:
     return found
 
 
-def _is_session_key(key: str) -> bool:
-    """Return whether a key is the `cache_key_prefix` of a session engine, followed by an id."""
-    engines = SessionBase.__subclasses__()
-    for engine in engines:
-        engines += engine.__subclasses__()
-    prefix = key[:-_SESSION_ID_CHARS]
-    return bool(prefix) and any(getattr(each, "cache_key_prefix", "") == prefix for each in engines)
+def _is_of_engine(key: str) -> bool:
+    """Return whether a key is the session engine's `cache_key_prefix`, followed by a session id.
+
+    The prefix alone is not enough: with one such as `shop:`, the project's locks may share it.
+    """
+    # An engine that is not imported has no sessions, and importing it may need loaded models.
+    engine = sys.modules.get(conf.settings.SESSION_ENGINE) if conf.settings.configured else None
+    prefix = getattr(getattr(engine, "SessionStore", None), "cache_key_prefix", None)
+    if not prefix or not isinstance(prefix, str) or not key.startswith(prefix):
+        return False
+    return _SESSION_ID.fullmatch(key, len(prefix)) is not None
 
 
 def _finite(ttl: float | None) -> float | None:

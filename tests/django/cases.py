@@ -199,6 +199,7 @@ class AwayTests(SimpleTestCase):
             (7946, {}, "LOCATION '7946'"),
             ("hypercache://secret@127.0.0.1:1/path", {}, "LOCATION: (?!.*secret)"),
             ("nowhere", {}, "LOCATION 'nowhere'"),
+            ("127.0.0.1:1", {"session_prefix": ["s:"]}, "'session_prefix' must be a string"),
             ("127.0.0.1:1", {"timout": 1}, "'timout'"),
             ("127.0.0.1:1", {"serializer": "json"}, "OPTIONS, serializer: json"),
         ):

@@ -205,17 +205,10 @@ class FrameworkStore:
         with self._removing_old_if_it_fails([key]):
             self.client.set(key, stored, ttl, timeout=self.left_s)
 
-    def add(self, key: str, stored: Any, ttl: float | None, evictable: bool | None = None) -> bool:
+    def add(self, key: str, stored: Any, ttl: float | None, *, evictable: bool = False) -> bool:
         """Store a value if the key is absent, and return whether it was stored."""
         stamp = self.client.add(key, stored, ttl, timeout=self.left_s, evictable=evictable)
         return stamp is not None
-
-    def add_undeclared(self, key: str, stored: Any, ttl: float | None) -> bool:
-        """Like `add`, for a value that may be a session or a lock. It is treated like `SET NX`."""
-        body = self._calls._encode_value(stored)  # noqa: SLF001 - of this package
-        step = self._calls._decide(key, AtomicKind.ADD, body=body, ttl=ttl, timeout=self.left_s)  # noqa: SLF001 - as above
-        stamp, _ = result_of(step)
-        return bool(stamp)
 
     def set_many(self, items: Mapping[str, Any], ttl: float | None) -> None:
         """Store several values in one batch."""

@@ -142,9 +142,7 @@ def test_delete_removes_the_key_even_when_reads_are_refused(town, store):
     ],
     ids=["delete", "delete_many", "set", "set_many"],
 )
-def test_after_a_change_that_failed_the_old_value_goes_as_soon_as_nodes_answer(
-    town, store, change
-):
+def test_after_a_change_that_failed_the_old_value_goes_as_soon_as_nodes_answer(town, store, change):
     store.set(KEY, "ada", 60)
     refuse(town)
     with pytest.raises((Unavailable, BatchError)):

@@ -23,5 +23,5 @@ async def test_frameworks_write_back_only_fresh_values():
             with trio.fail_after(120):
                 ran = await trio.run_process(command, capture_stdout=True)
             outcomes |= {(kind, case): value for case, value in json.loads(ran.stdout).items()}
-    assert len(outcomes) == 22
+    assert len(outcomes) == 26
     assert outcomes == dict.fromkeys(outcomes, "new")

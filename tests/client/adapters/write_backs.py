@@ -12,7 +12,7 @@ import flask
 import flask_caching
 import flask_session
 from django.conf import settings
-from django.contrib.sessions.backends.cache import SessionStore
+from django.contrib.sessions.backends import cache as cache_engine
 from django.core.cache import caches
 from django.http import HttpResponse
 from django.template import Context, Engine
@@ -34,12 +34,24 @@ def options_of(host):
 
 HOSTS = "a", "b", "default"
 BACKEND = {"BACKEND": "cluster.client.django.Cache", "LOCATION": NODES, "KEY_PREFIX": KIND}
+DECLARED = {"session_prefix": "tenant/"}
 settings.configure(
-    CACHES={host: {**BACKEND, "OPTIONS": options_of(host)} for host in HOSTS},
+    CACHES={host: {**BACKEND, "OPTIONS": options_of(host) | DECLARED} for host in HOSTS},
     ALLOWED_HOSTS=["*"],
     SECRET_KEY="-",
+    SESSION_ENGINE=__name__,
 )
 django.setup()
+
+
+class SessionStore(cache_engine.SessionStore):
+    cache_key_prefix = "shop:"
+
+
+class TenantSessionStore(cache_engine.SessionStore):
+    @property
+    def cache_key(self):
+        return f"tenant/7/{self._get_or_create_session_key()}"
 
 
 class FlaskHost:
@@ -127,10 +139,10 @@ def django_fragment(host, key):
     return template.render(Context({"host": host, "read": lambda: caches[host].get(key)}))
 
 
-def django_session():
+def django_session(engine=cache_engine.SessionStore):
     def visit(host, key, **changes):
         with override_settings(SESSION_CACHE_ALIAS=host):
-            session = SessionStore(key)
+            session = engine(key)
         session.update(changes)
         session.save()
         return session
@@ -139,6 +151,14 @@ def django_session():
     visit("a", key, state="new")
     visit("b", key, visits=2)
     return visit("default", key)["state"]
+
+
+def django_session_with_own_prefix():
+    return django_session(SessionStore)
+
+
+def django_session_with_own_keys():
+    return django_session(TenantSessionStore)
 
 
 def flask_memoize(host, key):
@@ -191,6 +211,8 @@ for case in (flask_memoize, flask_page, flask_stream, flask_fragment):
     results[case.__name__] = derived({host: flasks[host].cache for host in HOSTS}, case)
 for case in (
     django_session,
+    django_session_with_own_prefix,
+    django_session_with_own_keys,
     flask_session_refresh,
     flask_version_refresh,
     flask_delete_of_one_call,
