@@ -33,7 +33,7 @@ import trio
 
 from cluster.launch import launch_cluster
 from cluster.redis.core.commands.answers import Problem
-from cluster.redis.core.commands.table import COMMANDS, Join, reads_value
+from cluster.redis.core.commands.table import COMMANDS, Join, Trait, is_plain_write
 from cluster.redis.core.refused_commands import refusal_of
 from tests.kit.ports import free_port
 
@@ -329,20 +329,25 @@ class Dice(random.Random):
         yield client, some[:1] if kind == "command" else some
 
     def _allowed_at_cache_port(self, some: list[Words], key: str) -> list[Words]:
-        """The commands of a transaction that use one key, or only read, or only write."""
+        """The commands of a transaction that use one key, only read, or are plain writes."""
         if key:
-            return [each for each in some if each[0] not in ("select", "flushdb", "object")]
-        return [*filter(self.choice((_only_reads, _only_writes)), some)]
+            return [each for each in some if _stays_on_its_key(each)]
+        return [*filter(self.choice((_only_reads, _is_plain_write)), some)]
+
+
+def _stays_on_its_key(words: Words) -> bool:
+    command = COMMANDS.get(words[0])
+    return command is None or not (command.uses_all_keys or command.name in ("select", "object"))
 
 
 def _only_reads(words: Words) -> bool:
-    return words[0] not in COMMANDS or not COMMANDS[words[0]].is_write
+    command = COMMANDS.get(words[0])
+    return command is None or not (command.is_write or Trait.PUBLISHES in command.traits)
 
 
-def _only_writes(words: Words) -> bool:
-    if words[0] in ON_KEYS:
-        return not reads_value(COMMANDS[words[0]], [word.encode("latin-1") for word in words])
-    return words[0] not in ("eval", "eval_ro", "object")
+def _is_plain_write(words: Words) -> bool:
+    command = COMMANDS.get(words[0])
+    return command is None or is_plain_write(command, [word.encode("latin-1") for word in words])
 
 
 class Connection:

@@ -171,6 +171,8 @@ class ScriptRun:
         self._again: Final = partial(ScriptRun, script, cell.copy(), time_us, seed, limits)
         self.written: Final[list[Call]] = []
         self.messages: Final[list[tuple[bytes, bytes]]] = []
+        self._refused: Problem | None = None
+        """Set if it has used another key. That fails the run, even if the script catches it."""
         cell.reseed(seed)
         given = script.source, script.keys, script.arguments
         try:
@@ -179,6 +181,7 @@ class ScriptRun:
             self.answer = run_script(*given, self._call, cell.value_max, seed=seed, limits=limits)
         except CommandError as error:
             self.answer = error.problem
+        self.answer = self._refused or self.answer
 
     async def publish(self) -> Answer:
         """Publish the messages, once the changes are stored; returns the final answer.
@@ -202,13 +205,18 @@ class ScriptRun:
         command = command_in_script(words, writes=self._writes)
         if isinstance(command, Problem):
             return command
+        keys = command.keys_of(words)
+        if command.uses_all_keys or (keys and [*keys] != [*self._script.keys]):
+            self._refused = not_one_key("which it gets in KEYS[1]")
+            return self._refused
         if command.needs_order:
-            return Problem(NEEDS_ORDER.format(command.name), cause=ErrorCause.NEEDS_ORDER)
+            text = NEEDS_ORDER.format(command.name)
+            return Problem(text, is_limit=True, cause=ErrorCause.NEEDS_ORDER)
         if command.function is not None:
             return self._call_on_key(command, words)
         try:
             if command.name == "object":
-                return help_of("object", words[1:]) or self._inspect(*words[1:])
+                return help_of("object", words[1:]) or inspect(self._cell, words[1])
             if Trait.PUBLISHES in command.traits:
                 return self._script.refusal(command, words) or self._note(command, *words[1:])
         except CommandError as error:
@@ -216,16 +224,9 @@ class ScriptRun:
         return keyless_in_script(command.name, words, lambda: self._time_us)
 
     def _call_on_key(self, command: RedisCommand, words: Sequence[bytes]) -> Answer:
-        if [*command.keys_of(words)] != [*self._script.keys]:
-            return not_one_key("which it gets in KEYS[1]")
         answer, written = call_on(self._cell, [command.word, *words[2:]])
         self.written.extend(written)
         return joined(command, [answer]) if command.join is Join.LIST else answer
-
-    def _inspect(self, subcommand: bytes, key: bytes) -> Answer:
-        if key not in self._script.keys:
-            return not_one_key("which it gets in KEYS[1]")
-        return inspect(self._cell, subcommand)
 
     def _note(self, command: RedisCommand, channel: bytes, message: bytes) -> Answer:
         """Note a message, to be published later. Raises `CommandError` for a refused channel."""

@@ -63,7 +63,7 @@ async def test_a_command_that_needs_an_ordered_database_names_its_url():
         lines = (b"MULTI", b"SET a 1", b"RENAME a b", b"EXEC", b"GET a")
         _, _, refused, ended, value = await say.many(*(line.split() for line in lines))
         assert (refused, ended.split()[0], value) == (error, "EXECABORT", None)
-        assert error in await say("EVAL return(redis.call('rename','a','b')) 1 a")
+        assert "--resp-ordered" in await say("EVAL return(redis.call('rename','a','b')) 1 a")
         assert await say("COMMAND GETKEYS ZUNIONSTORE a 2 b c WEIGHTS 1 2") == [b"a", b"b", b"c"]
 
 

@@ -178,7 +178,10 @@ async def test_a_script_alone_says_what_became_of_its_writes():
     async with redis_cluster(1, request_timeout_s=1) as cluster:
         say = await talker(cluster)
         answer = await say("EVAL", adds + b"while true do end", b"1", b"k")
-        assert answer.startswith("-ERR the script takes too long")
+        assert answer.startswith("-ERR the script has written nothing: the script takes too long")
+        assert (await say("EVAL", adds + b"error('own')", b"1", b"k")).startswith(
+            "-ERR user_script"
+        )
         assert await say("GET k") == b"1"
         for outcome, start in (
             (None, "-ERR other clients changed the key on every attempt; nothing was written"),
@@ -186,6 +189,46 @@ async def test_a_script_alone_says_what_became_of_its_writes():
         ):
             say.services.store.execute = AsyncMock(return_value=[outcome])
             assert (await say("EVAL", adds, b"1", b"k")).startswith(start)
+
+
+@pytest.mark.slow
+@virtual()
+async def test_a_script_that_needs_an_ordered_database_writes_and_publishes_nothing():
+    first = b"redis.call('INCR', KEYS[1]) redis.call('PUBLISH', 'c', 'm') "
+    async with redis_cluster(1) as cluster:
+        heard, say = Heard(cluster), await talker(cluster)
+        for rest in (
+            b"redis.call('SADD', 'other', 'a')",
+            b"redis.pcall('SADD', 'other', 'a')",
+            b"pcall(redis.call, 'RENAME', KEYS[1], 'other')",
+            b"redis.call('KEYS', '*')",
+            b"redis.call('HTTL', KEYS[1], 'FIELDS', 1, 'f')",
+        ):
+            words = [b"EVAL", first + rest, b"1", b"k"]
+            (alone,) = await say.many(words)
+            *_, queued = await say.many([b"MULTI"], words, [b"EXEC"])
+            assert (alone.code, queued.code) == ("ERR", "EXECABORT"), rest
+            assert "--resp-ordered" in alone
+            assert (await say("EXISTS k other"), heard) == (0, [])
+        probe = b"redis.pcall('HTTL', KEYS[1], 'FIELDS', 1, 'f') return 7"
+        assert [await say("EVAL", first + probe, b"1", b"k"), await say("GET k")] == [7, b"1"]
+
+
+@pytest.mark.slow
+@virtual()
+async def test_a_refused_script_does_not_affect_those_that_share_its_write():
+    adds = b"local n = redis.call('INCR', KEYS[1]) "
+    async with redis_cluster(3) as cluster:
+        clients, answers = [await talker(cluster) for _ in range(8)], []
+
+        async def count(say, rest):
+            answers.append(await say("EVAL", adds + rest, b"1", b"k"))
+
+        async with trio.open_nursery() as nursery:
+            for at, say in enumerate(clients):
+                nursery.start_soon(count, say, b"redis.call('DEL', 'x')" if at % 2 else b"return n")
+        assert sorted(each for each in answers if isinstance(each, int)) == [1, 2, 3, 4]
+        assert await clients[0]("GET k") == b"4"
 
 
 @pytest.mark.slow

@@ -1,4 +1,4 @@
-"""A transaction on one key is exact; one on several keys only reads or only writes."""
+"""A transaction on one key is exact; one on several keys only reads, or has only plain writes."""
 
 import shlex
 from contextlib import asynccontextmanager
@@ -58,7 +58,7 @@ def counted(say):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "between", ["PUBLISH c m", "DBSIZE", "SELECT 0", "EVAL 'return 1' 0", f"{ADD} k", "UNWATCH"]
+    "between", ["PUBLISH c m", "TIME", "SELECT 0", "EVAL 'return 1' 0", f"{ADD} k", "UNWATCH"]
 )
 @virtual()
 async def test_one_key_is_one_guarded_step_whatever_stands_between(between):
@@ -183,8 +183,7 @@ async def test_a_transaction_that_meets_a_limit_changes_nothing():
             ("SET k 2", f"SETRANGE k {VALUE_MAX} x"),
             ("DEL k", "RPUSH k" + " x" * 10_001),
             ("SET k 2", "SET '' 1"),
-            ("SET new 1", "DEL old", f"SETRANGE k {VALUE_MAX} x"),
-            ("SET new 1", "DEL old k", "SADD k " + " ".join(map(str, range(10_001)))),
+            ("SET new 1", "DEL old", "SET k " + "x" * (VALUE_MAX + 1)),
             ("INCR k", "EVAL 'while true do end' 1 k"),
             ("INCR k", "EVAL 'while true do end' 0"),
             ("INCR k", "EVAL 'return 1' 2 a b"),
@@ -235,6 +234,7 @@ async def test_watch_across_keys_is_refused_and_nothing_is_written():
             [f"{ADD} b"],
             ["SELECT 1", "INCR a"],
             ["INCR a", "FLUSHDB"],
+            ["INCR a", "DBSIZE"],
         ):
             await say("WATCH a")
             assert await run(say, *lines) == calls.discarded(ACROSS_KEYS)
@@ -247,38 +247,45 @@ async def test_watch_across_keys_is_refused_and_nothing_is_written():
 
 @pytest.mark.parametrize("nodes", [1, pytest.param(3, marks=pytest.mark.slow)])
 @virtual()
-async def test_a_transaction_on_several_keys_cannot_both_read_and_write(nodes):
+async def test_a_transaction_on_several_keys_only_reads_or_has_only_plain_writes(nodes):
     async with redis_cluster(nodes) as cluster:
         say = await talker(cluster)
         await say("MSET a 10 b 10")
-        for reader, *lines in (
-            ("INCR", "DECR a", "INCR b"),
-            ("RPUSH", "DEL a", "RPUSH new x"),
+        for named, *lines in (
+            ("DECR", "DECR a", "INCR b"),
+            ("SREM", "SREM old x", "SADD new x"),
+            ("HSET", "HSET new f 1", "EXPIRE a 0"),
             ("SET", "SET new 1 NX", "SET a 1"),
-            ("GETDEL", "GETDEL a", "EXPIRE b 0"),
-            ("MGET", "MGET a b", "DEL a"),
+            ("SET", "SET new 1", "SET a 1 KEEPTTL"),
+            ("EXPIRE", "EXPIRE a 0 NX", "DEL b"),
+            ("MGET with DEL", "MGET a b", "DEL a"),
             ("EVAL", f"{ADD} a", f"{ADD} b"),
-            ("MEMORY", "MEMORY USAGE a", "DEL b"),
-            ("INCR", "INCR a", "SELECT 1", "INCR a"),
-            ("GET", "GET a", "FLUSHDB"),
+            ("EVAL", "DEL a b", "EVAL 'return 1' 0"),
+            ("MEMORY with DEL", "MEMORY USAGE a", "DEL b"),
+            ("SADD", "SADD new x", "SELECT 1", "SADD new x"),
+            ("PUBLISH", "DEL a b", "PUBLISH c m"),
+            ("SET with DBSIZE", "SET new 1", "DBSIZE"),
+            ("GET with FLUSHDB", "GET a", "FLUSHDB"),
+            ("FLUSHALL with SET", "FLUSHALL", "SET new 1"),
         ):
             answer = await run(say, *lines)
             assert answer.startswith("EXECABORT"), lines
-            for part in f"({reader})", "transaction=False", "--resp-ordered":
+            for part in f"uses {named};", "transaction=False", "--resp-ordered":
                 assert part in answer
             assert await say("MGET a b new") == [b"10", b"10", None]
         assert cluster.logged("(wrong_database): EXEC")
-        assert await run(say, "GET a", "TTL b") == [b"10", -1]
-        assert await run(say, "INCR a", "EXPIRE a 9", "GET a") == [11, 1, b"11"]
-        written = await run(say, "MSET a 1 c 1", "EXPIRE c 9", "DEL b", "HSET h f 1", "PUBLISH c m")
-        assert written == ["OK", 1, 1, 1, 0]
+        assert await run(say, "GET a", "TTL b", "DBSIZE", "PING") == [b"10", -1, 2, "PONG"]
+        assert await run(say, "INCR a", "EXPIRE a 9", "GET a", "PUBLISH c m") == [11, 1, b"11", 0]
+        written = await run(say, "MSET a 1 c 1", "EXPIRE c 9", "DEL b", "SELECT 1", "SET a 2 EX 9")
+        assert written == ["OK", 1, 1, "OK", "OK"]
+        assert [await run(say, "FLUSHDB"), await say("DBSIZE")] == [["OK"], 0]
 
 
 @pytest.mark.slow
 @virtual()
 async def test_a_failure_says_whether_keys_were_written():
     async with two_clients() as (say, _):
-        await say("SET old 1")
+        await say("MSET old 1 n 1")
         for number, error, start in (
             (1, Unavailable("down"), "CLUSTERDOWN down"),
             (1, Timeout("perhaps"), "ERR perhaps"),
@@ -289,23 +296,10 @@ async def test_a_failure_says_whether_keys_were_written():
                 raise error
 
             before_step(say, number, fail)
-            assert (await run(say, "DEL old", "SETRANGE n 0 1")).startswith(f"{start} (chain ")
-        assert await say("MGET old n") == [b"1", b"1"]
+            assert (await run(say, "DEL old", "EXPIRE n 60")).startswith(f"{start} (chain ")
+        assert [await say("GET old"), await say("TTL n")] == [b"1", 60]
         assert [*counted(say)] == [("several_keys", o) for o in ("refused", "unknown", "partial")]
-        assert say.cluster.logged(f"{say.client.remote} (DEL SETRANGE) was executed in part")
-
-
-@pytest.mark.slow
-@virtual()
-async def test_commands_on_all_keys_answer_as_of_their_place():
-    async with two_clients() as (say, _):
-        await say("MSET k 1 stays 1")
-        scan = "SCAN 0 COUNT 1000 TYPE string"
-        answers = await run(say, scan, "DEL k", "DBSIZE", "SADD k a", "SET new 1", "KEYS n*")
-        assert sorted(answers[0][1]) == [b"k", b"stays"]
-        assert answers[1:] == [1, 1, 1, "OK", [b"new"]]
-        answers = await run(say, "SET a 1", "FLUSHDB", "DBSIZE", "SELECT 1", "SET b 1", "KEYS *")
-        assert (answers[2], answers[5], say.client.database) == (0, [b"b"], 1)
+        assert say.cluster.logged(f"{say.client.remote} (DEL EXPIRE) was executed in part")
 
 
 @pytest.mark.slow
@@ -357,7 +351,7 @@ async def test_commands_that_are_too_much_for_a_coordinator_are_still_one_step(f
             assert [answers[-1], await say("STRLEN k")] == [len(LARGE) + 1] * 2
         await say("DEL k")
         writes = [[b"HSET", b"k", b"f", LARGE]] * 2
-        assert await run_words(say, *writes, [b"SET", b"n", b"1"]) == [1, 0, "OK"]
+        assert await run_words(say, *writes) == [1, 0]
 
 
 @pytest.mark.slow
@@ -408,7 +402,7 @@ async def test_answers_are_not_collected_beyond_their_room():
     async with two_clients() as (say, _):
         say.connection.writer.answer_bytes_max = 2_500
         await say("SET", b"k" * 1_000, b"1")
-        assert await run(say, *["KEYS *"] * 3, "SET a 1") == [
+        assert await run(say, *["KEYS *"] * 3, "SELECT 0") == [
             *[[b"k" * 1_000]] * 2,
             TOO_LONG,
             "OK",

@@ -14,7 +14,7 @@ from tests.redis.port.talk import redis_cluster, services_of
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("commands", [["FLUSHDB"], ["MULTI", "FLUSHDB", "PUBLISH ch x", "EXEC"]])
+@pytest.mark.parametrize("commands", [["FLUSHDB"], ["MULTI", "FLUSHDB", "EXEC"]])
 @virtual()
 async def test_a_flush_that_fails_half_way_says_so(commands):
     async with ports(5) as (cluster, connect):
@@ -22,7 +22,9 @@ async def test_a_flush_that_fails_half_way_says_so(commands):
         await say(link, *(f"SET k{number} v" for number in range(40)))
         cluster.network.faults.partition(["n1", "n2", "n3"], ["n4", "n5"])
         await trio.sleep(10)
-        assert "was executed in part" in (await say(link, *commands)).text
+        answer = await say(link, *commands)
+        (error,) = answer if "EXEC" in commands else [answer]
+        assert "was executed in part" in error.text
 
 
 @pytest.mark.slow

@@ -85,8 +85,6 @@ class Trait(enum.Enum):
     """Without options, its kind is `REPLACE`."""
     ANSWERS_VALUE = enum.auto()
     """Its kind is `TAKE`."""
-    COMPUTES = enum.auto()
-    """What it stores depends on the stored value, as with an increment or a condition."""
     SHOWS_MISS = enum.auto()
     """Its answer tells whether its key exists, so it counts as a hit or a miss."""
     PICKS = enum.auto()
@@ -103,6 +101,8 @@ class Trait(enum.Enum):
     """A second execution stores the same, so it may wait beyond the timeout of its client."""
     DELETES = enum.auto()
     """It deletes its keys whatever they hold."""
+    EXPIRES = enum.auto()
+    """It changes only the expiry of its key. Its optional arguments are conditions."""
     LISTS_KEYS = enum.auto()
     """Its answer depends on which keys its database has."""
     FLUSHES = enum.auto()
@@ -199,6 +199,11 @@ class RedisCommand:
         if self.step > 1 and words % self.step != self.first % self.step:
             return False  # a key without its value
         return words == self.arity if self.arity >= 0 else words >= -self.arity
+
+    @property
+    def uses_all_keys(self) -> bool:
+        """Whether it lists, counts or deletes all keys of a database."""
+        return Trait.LISTS_KEYS in self.traits or Trait.FLUSHES in self.traits
 
     def has_arity(self, words: int) -> bool:
         """Whether this many words fit its arity; Redis finds a key without a value only later."""
@@ -365,8 +370,7 @@ _ROWS: Final[Mapping[str, Sequence[RedisCommand]]] = {
              "KEEPTTL]",
              -3, strings.set_, "stores a value, with optional conditions and expiry", _WRITE,
              Trait.REPLACES),
-        _key("setnx key value", 3, strings.setnx, "stores a value if the key is absent", _WRITE,
-             Trait.COMPUTES),
+        _key("setnx key value", 3, strings.setnx, "stores a value if the key is absent", _WRITE),
         _key("setex key seconds value",
              4, strings.setex, "stores a value that expires", _WRITE, Trait.REPLACES),
         _key("psetex key milliseconds value",
@@ -384,19 +388,16 @@ _ROWS: Final[Mapping[str, Sequence[RedisCommand]]] = {
         _keys("mset key value [key value ...]",
               -3, strings.set_, Join.OK, "stores several values", _WRITE, Trait.REPLACES, step=2),
         _key("strlen key", 2, strings.strlen, "returns a value's length", _READ),
-        _key("append key value", 3, strings.append, "appends to a value", _WRITE, Trait.COMPUTES),
+        _key("append key value", 3, strings.append, "appends to a value", _WRITE),
         _key("getrange key start end", 4, strings.getrange, "returns a substring", _READ),
         _key("substr key start end", 4, strings.getrange, "the old name of `GETRANGE`", _READ),
         _key("setrange key offset value",
              4, strings.setrange, "overwrites a part of a value", _WRITE),
-        _key("incr key", 2, strings.incr, "adds 1 to an integer", _WRITE, Trait.COMPUTES),
-        _key("decr key", 2, strings.decr, "subtracts 1 from an integer", _WRITE, Trait.COMPUTES),
-        _key("incrby key increment", 3, strings.incrby, "adds to an integer", _WRITE,
-             Trait.COMPUTES),
-        _key("decrby key decrement", 3, strings.decrby, "subtracts from an integer", _WRITE,
-             Trait.COMPUTES),
-        _key("incrbyfloat key increment", 3, strings.incrbyfloat, "adds to a number", _WRITE,
-             Trait.COMPUTES),
+        _key("incr key", 2, strings.incr, "adds 1 to an integer", _WRITE),
+        _key("decr key", 2, strings.decr, "subtracts 1 from an integer", _WRITE),
+        _key("incrby key increment", 3, strings.incrby, "adds to an integer", _WRITE),
+        _key("decrby key decrement", 3, strings.decrby, "subtracts from an integer", _WRITE),
+        _key("incrbyfloat key increment", 3, strings.incrbyfloat, "adds to a number", _WRITE),
         _ordered("msetnx key value [key value ...]",
                  -3, -1, "stores several values if all keys are absent", _GROWS, step=2),
     ),
@@ -409,8 +410,7 @@ _ROWS: Final[Mapping[str, Sequence[RedisCommand]]] = {
              -3, bitmaps.bitpos, "finds the first 0 or 1", "readonly"),
         _key("bitfield key [(GET encoding offset | SET encoding offset number | INCRBY encoding "
              "offset number | OVERFLOW (WRAP | SAT | FAIL)) ...]",
-             -2, fields.bitfield, "reads and changes integers within a value", _GROWS,
-             Trait.COMPUTES),
+             -2, fields.bitfield, "reads and changes integers within a value", _GROWS),
         _key("bitfield_ro key [GET encoding offset ...]",
              -2, fields.bitfield_ro, "read-only `BITFIELD`", _READ),
         attrs.evolve(_ordered("bitop (AND | OR | XOR | NOT) destination key [key ...]",
@@ -428,14 +428,14 @@ _ROWS: Final[Mapping[str, Sequence[RedisCommand]]] = {
         _keys("touch key [key ...]", -2, expiry.exists, Join.SUM, "the same as `EXISTS`", _READ),
         _key("type key", 2, expiry.type_, "returns a value's type", _READ),
         _key("expire key seconds [NX | XX | GT | LT]",
-             -3, expiry.expire, "sets the time to live", _ENDS, Trait.IDEMPOTENT),
+             -3, expiry.expire, "sets the time to live", _ENDS, Trait.IDEMPOTENT, Trait.EXPIRES),
         _key("pexpire key milliseconds [NX | XX | GT | LT]",
-             -3, expiry.pexpire, "`EXPIRE` in milliseconds", _ENDS),
+             -3, expiry.pexpire, "`EXPIRE` in milliseconds", _ENDS, Trait.EXPIRES),
         _key("expireat key time [NX | XX | GT | LT]",
-             -3, expiry.expireat, "sets when a key expires", _ENDS),
+             -3, expiry.expireat, "sets when a key expires", _ENDS, Trait.EXPIRES),
         _key("pexpireat key time-ms [NX | XX | GT | LT]",
-             -3, expiry.pexpireat, "`EXPIREAT` in milliseconds", _ENDS),
-        _key("persist key", 2, expiry.persist, "removes the expiry", _ENDS),
+             -3, expiry.pexpireat, "`EXPIREAT` in milliseconds", _ENDS, Trait.EXPIRES),
+        _key("persist key", 2, expiry.persist, "removes the expiry", _ENDS, Trait.EXPIRES),
         _key("ttl key", 2, expiry.ttl, "returns the TTL in seconds", _READ),
         _key("pttl key", 2, expiry.pttl, "`TTL` in milliseconds", _READ),
         _key("expiretime key", 2, expiry.expiretime, "returns the expiry time", _READ),
@@ -505,8 +505,7 @@ _ROWS: Final[Mapping[str, Sequence[RedisCommand]]] = {
              Trait.IDEMPOTENT),
         _key("hmset key field value [field value ...]",
              -4, hashes.hmset, "the old name of `HSET`", _WRITE),
-        _key("hsetnx key field value", 4, hashes.hsetnx, "sets a field if it is absent", _WRITE,
-             Trait.COMPUTES),
+        _key("hsetnx key field value", 4, hashes.hsetnx, "sets a field if it is absent", _WRITE),
         _key("hget key field", 3, hashes.hget, "returns a field's value", _READ),
         _key("hmget key field [field ...]",
              -3, hashes.hmget, "returns several fields' values", _READ),
@@ -521,9 +520,9 @@ _ROWS: Final[Mapping[str, Sequence[RedisCommand]]] = {
         _key("hlen key", 2, hashes.hlen, "counts fields", _READ, Trait.SHOWS_MISS),
         _key("hstrlen key field", 3, hashes.hstrlen, "returns a value's length", _READ),
         _key("hincrby key field increment",
-             4, hashes.hincrby, "adds to the integer in a field", _WRITE, Trait.COMPUTES),
+             4, hashes.hincrby, "adds to the integer in a field", _WRITE),
         _key("hincrbyfloat key field increment",
-             4, hashes.hincrbyfloat, "adds to the number in a field", _WRITE, Trait.COMPUTES),
+             4, hashes.hincrbyfloat, "adds to the number in a field", _WRITE),
         _key("hrandfield key [count [WITHVALUES]]",
              -2, hashes.hrandfield, "returns random fields", "readonly", Trait.PICKS),
         _key("hscan key cursor [MATCH pattern] [COUNT count] [NOVALUES]",
@@ -586,8 +585,7 @@ _ROWS: Final[Mapping[str, Sequence[RedisCommand]]] = {
     "sorted-set": (
         _key("zadd key [NX | XX] [GT | LT] [CH] [INCR] score member [score member ...]",
              -4, zsets.zadd, "adds members, or changes their scores", _WRITE, Trait.IDEMPOTENT),
-        _key("zincrby key increment member", 4, zsets.zincrby, "adds to a score", _WRITE,
-             Trait.COMPUTES),
+        _key("zincrby key increment member", 4, zsets.zincrby, "adds to a score", _WRITE),
         _key("zrem key member [member ...]",
              -3, zsets.zrem, "removes members", _ENDS, Trait.CONSUMES, Trait.IDEMPOTENT),
         _key("zscore key member", 3, zsets.zscore, "returns a member's score", _READ),
@@ -830,19 +828,13 @@ def names_with(trait: Trait) -> frozenset[str]:
     return frozenset(each.name for each in _ALL if trait in each.traits)
 
 
-_READING: Final = frozenset().union(
-    *map(words_with, (Trait.COMPUTES, Trait.ANSWERS_VALUE, Trait.PUSHES))
-)
-
-
-def reads_value(command: RedisCommand, words: Sequence[bytes]) -> bool:
-    """Whether a command on keys does more than set, delete or expire keys or their members."""
+def is_plain_write(command: RedisCommand, words: Sequence[bytes]) -> bool:
+    """Whether a command only replaces, deletes or expires whole keys, without a condition."""
     if command.name == "set":
-        return not {b"NX", b"XX", b"GET"}.isdisjoint(map(bytes.upper, words[3:]))
-    if command.name == "zadd":  # its options precede the first score
-        first = next((each for each in map(bytes.upper, words[2:]) if each != b"CH"), b"")
-        return first in (b"NX", b"XX", b"GT", b"LT", b"INCR")
-    return not command.is_write or command.word in _READING
+        return not words[3:] or (expiry.expiry_option(words[3].upper()) and not words[5:])
+    if Trait.EXPIRES in command.traits:
+        return len(words) == abs(command.arity)
+    return Trait.REPLACES in command.traits or Trait.DELETES in command.traits
 
 
 def plan_of(command: RedisCommand, words: Sequence[bytes]) -> CommandPlan:

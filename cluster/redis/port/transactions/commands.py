@@ -8,10 +8,9 @@ from typing import Final, TypeAlias
 import attrs
 import trio
 
-from cluster.core.identity.identity import Identity
 from cluster.core.reserved_keys import DATABASES
 from cluster.core.types import KEY_BYTES_MAX
-from cluster.errors import ClusterError, Effect
+from cluster.errors import ClusterError
 from cluster.gateway.scheduling.buffer_limit import REMEDY, Held
 from cluster.redis.core.commands.answers import NO_LIST, OK, Answer, ErrorCause, Problem
 from cluster.redis.core.commands.calls import discarded
@@ -22,14 +21,13 @@ from cluster.redis.core.ordered.leading.tasks import RecordOutline
 from cluster.redis.port.batches import AnswerRoom, answer_of
 from cluster.redis.port.client import RespClient
 from cluster.redis.port.handlers import Services
-from cluster.redis.port.keyspace import Keyspace, ScanResult, prefix_of
+from cluster.redis.port.keyspace import prefix_of
 from cluster.redis.port.ordered import OTHER_DATABASE, OrderedCommands
 from cluster.redis.port.parsing import WORD_BYTES, exceeds
 from cluster.redis.port.records.repeats import is_repeated
 from cluster.redis.port.records.store import problem_of
 from cluster.redis.port.scripts import Script, not_one_key
 from cluster.redis.port.transactions.execution import (
-    IN_PART,
     Execution,
     ScriptExecution,
     StoppedError,
@@ -37,14 +35,10 @@ from cluster.redis.port.transactions.execution import (
 )
 from cluster.redis.port.transactions.plan import (
     ACROSS_KEYS,
-    FLUSHES,
-    LISTINGS,
     OBJECT,
     USAGE,
     Answered,
-    Entry,
     Keyless,
-    Part,
     Scripted,
     TransactionPlan,
 )
@@ -68,7 +62,6 @@ _AT_ONCE: Final = names_with(Trait.PREPARES)
 
 _Queue: TypeAlias = list[tuple[RedisCommand, Sequence[bytes]]]
 
-_ABSENT: Final = "none"
 _ENTRY_WORDS: Final = 8
 """A queued command and its plan take as much memory as so many further words."""
 
@@ -379,6 +372,7 @@ class TransactionCommands:
         handled = count(1)
         for command, words in queue:
             database = self._client.database
+            plan.note(command, words)
             if problem := self._refusal(command, words):  # another database may be selected now
                 plan.add_answer(problem)
             elif command.function is not None:
@@ -426,15 +420,12 @@ class TransactionCommands:
     async def _run(
         self, plan: TransactionPlan, watched: Mapping[bytes, bytes], room: AnswerRoom
     ) -> list[Answer]:
-        """Execute the keys of each part, and then all commands without a key."""
-        execution, entries = Execution(self._shared, room), list[Entry]()
-        for part in plan.parts:
-            await execution.run(part, watched)
-            entries += await self._with_all_keys(part, room)
+        """Execute the commands on keys, and then those without a key."""
+        await Execution(self._shared, room).run(plan, watched)
         answers = list[Answer]()
-        for number, entry in enumerate(entries, 1):
+        for number, entry in enumerate(plan.entries, 1):
             if isinstance(entry, Keyless):
-                answers.append(await self._answer(entry, self._services, room))
+                answers.append(await self._answer(entry, room))
             elif isinstance(entry, Scripted):
                 answers.append(await entry.finish())
             else:
@@ -443,28 +434,10 @@ class TransactionCommands:
                 await trio.lowlevel.checkpoint()
         return [*map(_after_execution, answers)]
 
-    async def _with_all_keys(self, part: Part, room: AnswerRoom) -> list[Entry]:
-        """Answer the commands of a part that concern all keys; returns its entries."""
-        entries, listings = part.entries, count()
-        for at, entry in enumerate(entries):
-            if isinstance(entry, Keyless) and entry.name in LISTINGS:
-                types = part.types_at(next(listings), entry.database)
-                services = attrs.evolve(
-                    self._services, keyspace=EarlierKeyspace(self._services.keyspace, types)
-                )
-                entries[at] = Answered(await self._answer(entry, services, room))
-            elif isinstance(entry, Keyless) and entry.name in FLUSHES:
-                answer = await self._answer(entry, self._services, room)
-                if isinstance(answer, Problem) and answer.effect is Effect.PARTIAL:
-                    raise StoppedError(answer.after(IN_PART, Effect.PARTIAL))
-                entries[at] = Answered(answer)
-        return entries
-
-    async def _answer(self, entry: Keyless, services: Services, room: AnswerRoom) -> Answer:
+    async def _answer(self, entry: Keyless, room: AnswerRoom) -> Answer:
         self._client.database = entry.database
-        answer = await self._handle(
-            entry.name, entry.arguments, _without_waits(services, entry.name)
-        )
+        services = _without_waits(self._services, entry.name)
+        answer = await self._handle(entry.name, entry.arguments, services)
         room.add(answer)
         is_short = isinstance(answer, int | str)  # as are those of all commands with an effect
         return answer if is_short or room.problem is None else room.problem
@@ -480,41 +453,3 @@ def _after_execution(answer: Answer) -> Answer:
     if isinstance(answer, Problem) and is_repeated(answer):
         return answer.after("ERR the transaction was executed, but not this command: ")
     return answer
-
-
-class EarlierKeyspace(Keyspace):
-    """A keyspace in which some keys of one database have earlier types.
-
-    KEYS, SCAN, DBSIZE and RANDOMKEY run after the writes, so that each key stays one step. They
-    must not see the commands that stand behind them, though.
-
-    Args:
-        keyspace: the present one.
-        types: the answers of TYPE, by the names of these keys.
-    """
-
-    def __init__(self, keyspace: Keyspace, types: Mapping[bytes, str]) -> None:
-        vars(self).update(vars(keyspace))
-        self._types: Final = types
-
-    async def page(
-        self, database: int, identity: Identity, start: int, count: int, pattern: bytes = b"*"
-    ) -> ScanResult:
-        """Return some keys; those with an earlier type are on the last page."""
-        page = await super().page(database, identity, start, count, pattern)
-        keys = [key for key in page.keys if key not in self._types]
-        if not page.after:
-            keys += [key for key, kind in self._types.items() if kind != _ABSENT]
-        return ScanResult(keys, page.after)
-
-    async def count(self, database: int, identity: Identity) -> int:
-        """Count the keys. Owners know only the present ones, so earlier ones need a listing."""
-        if not self._types:
-            return await super().count(database, identity)
-        return sum([len(keys) async for keys in self.pages(database, identity)])
-
-    async def of_type(self, database: int, keys: Sequence[bytes], kind: bytes) -> list[bytes]:
-        """Those of these keys that had a type."""
-        types = self._types
-        found = await super().of_type(database, [key for key in keys if key not in types], kind)
-        return found + [key for key in keys if key in types and types[key].encode() == kind]

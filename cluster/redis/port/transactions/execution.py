@@ -59,8 +59,8 @@ from cluster.redis.port.scripts import call_on
 from cluster.redis.port.transactions.plan import (
     OBJECT,
     USAGE,
-    Part,
     Scripted,
+    TransactionPlan,
     TransactionStep,
     waves,
     why_invalid,
@@ -158,19 +158,19 @@ class Execution:
         self._watched: Mapping[bytes, bytes] = {}
         self._has_written = False
 
-    async def run(self, part: Part, watched: Mapping[bytes, bytes]) -> None:
-        """Give all steps of a part their answers.
+    async def run(self, plan: TransactionPlan, watched: Mapping[bytes, bytes]) -> None:
+        """Give all steps their answers.
 
         Args:
-            part: of the plan.
+            plan: of the transaction.
             watched: the versions that keys must have.
 
         Raises:
             StoppedError: a watched key has changed, a limit was met, or the cluster has failed.
         """
         self._watched = watched
-        await self._prepare(part)
-        order = waves(part.steps.values())
+        await self._prepare(plan)
+        order = waves(plan.steps.values())
         if self._shared.may_fill() and order:
             await self._ask_for_room(order)
         for wave in order:
@@ -178,7 +178,6 @@ class Execution:
                 if at:
                     await trio.lowlevel.checkpoint()
                 await self._write(wave[at : at + KEYS_AT_ONCE])
-        self._has_written = True  # a further part follows a flush
 
     def _stop(self, why: Problem | None) -> StoppedError:
         """The error for a limit, a failure, or a watched key that has changed (None)."""
@@ -194,10 +193,10 @@ class Execution:
 
     # ------------------------------------------------------------------ before the first write
 
-    async def _prepare(self, part: Part) -> None:
+    async def _prepare(self, plan: TransactionPlan) -> None:
         """Answer the steps that only read, and find out what the others have to write."""
-        services, watched, steps = self._services, self._watched, part.steps
-        is_alone = len(steps) == 1 and not part.scripts
+        services, watched, steps = self._services, self._watched, plan.steps
+        is_alone = len(steps) == 1 and not plan.scripts
         unread = dict.fromkeys(watched)
         for number, step in enumerate(steps.values(), 1):
             self._check(why_invalid(step, services.value_max))
@@ -207,7 +206,7 @@ class Execution:
             if not number % KEYS_AT_ONCE:
                 await trio.lowlevel.checkpoint()
         await self._read([*unread], steps)
-        for step in part.scripts:
+        for step in plan.scripts:
             await self._rehearse(step, None)
             self._count(step)
 
@@ -283,7 +282,7 @@ class Execution:
         if is_too_much and _try_make_heavy(step):
             await self._rehearse(step, record)
             return
-        self._check(invalid if self._is_one_script else limit_in(step.answers) or invalid)
+        self._check(limit_in(step.answers) or invalid)
         if step.sent:
             step.size_bytes = len(cell.body or b"")
             step.growth_bytes = step.size_bytes - before_bytes
@@ -421,7 +420,10 @@ class Execution:
 
 
 class ScriptExecution(Execution):
-    """A transaction of one script. As in Redis, the writes before a failure of the script stay."""
+    """A transaction of one script.
+
+    As in Redis, the writes before an error stay. A limit, such as a second key, discards them.
+    """
 
     _discarded = "ERR the script has written nothing: "
     _in_part = "ERR the script was executed in part: "

@@ -1,13 +1,15 @@
 """The plan of a transaction: its commands by key, and the order in which keys are written.
 
 All commands and scripts on a key are one step, whatever stands between them. Commands without a key
-run after the writes. Only FLUSHDB and FLUSHALL divide a transaction into parts.
+run after the writes.
 
-Several keys cannot be written at one moment. So they are written in waves, and a wave begins only
-if the one before it has succeeded. A transaction on several keys may therefore read them or write
-them, but not both. This module does no I/O.
+Several keys cannot be read or written at one moment. A transaction on several keys is therefore
+accepted only if all its commands have the same `Access`, other than `ATOMIC`. It is then as weak as
+MGET, MSET or FLUSHDB. Its keys are written in waves, and a wave begins only if the one before it
+has succeeded. This module does no I/O.
 """
 
+import enum
 from collections.abc import Collection, Iterator, Sequence
 from typing import Final, TypeAlias
 
@@ -27,15 +29,11 @@ from cluster.redis.core.commands.table import (
     Join,
     RedisCommand,
     Trait,
-    names_with,
-    reads_value,
+    is_plain_write,
 )
 from cluster.redis.port.batches import Job, KeyStep, Place, Several
 from cluster.redis.port.keyspace import prefix_of
 from cluster.redis.port.scripts import Script, ScriptRun
-
-FLUSHES: Final = names_with(Trait.FLUSHES)
-LISTINGS: Final = names_with(Trait.LISTS_KEYS)
 
 USAGE: Final = (b"memory",)
 """Stands for MEMORY USAGE among the calls of a step."""
@@ -46,9 +44,29 @@ ACROSS_KEYS: Final = Problem(
     cause=ErrorCause.NEEDS_ORDER,
 )
 
-_TYPE: Final = (b"type",)
 _SCRIPT: Final = (b"eval",)
 """Stands for a script among the calls of a step."""
+
+
+class Access(enum.Enum):
+    """What a command needs from its transaction."""
+
+    READ = enum.auto()
+    PLAIN_WRITE = enum.auto()
+    FLUSH = enum.auto()
+    ATOMIC = enum.auto()
+    """Any other write, or a message. It must take effect together with the other commands."""
+
+
+def _access_of(command: RedisCommand, words: Sequence[bytes]) -> Access | None:
+    """Classify a command; None if it uses neither keys nor channels, as PING and SELECT."""
+    if "readonly" in command.flags:
+        return Access.READ
+    if is_plain_write(command, words):
+        return Access.PLAIN_WRITE
+    if Trait.FLUSHES in command.traits:
+        return Access.FLUSH
+    return Access.ATOMIC if command.is_write or Trait.PUBLISHES in command.traits else None
 
 
 @attrs.define(eq=False)
@@ -56,13 +74,10 @@ class TransactionStep(KeyStep):
     """The calls of a transaction on one key.
 
     Attributes:
-        database: of the key.
-        name: the key without the prefix of its database.
         is_local: whether this node executes the calls, and sends only what they have written.
         is_heavy: whether it sends their outcome instead, since even that is too much for one step.
         scripts: by their positions among the calls.
         runs: the latest runs of those that have messages to publish, by the same positions.
-        types: for each added call of TYPE, how many listings stand before it, and its position.
         sent: the calls that the coordinator has to execute; empty if it has nothing to do.
         value: the time to live and the body, if a plain write can store the outcome.
         version: that the key must have when it is written; empty for any.
@@ -70,13 +85,10 @@ class TransactionStep(KeyStep):
         growth_bytes: by how much the value grows; all of its size if the old one was not read.
     """
 
-    database: int = 0
-    name: bytes = b""
     is_local: bool = False
     is_heavy: bool = False
     scripts: dict[int, Script] = attrs.field(factory=dict)
     runs: dict[int, ScriptRun] = attrs.field(factory=dict)
-    types: Sequence[tuple[int, int]] = ()
     sent: Sequence[Call] = ()
     value: tuple[int, bytes] | None = None
     version: bytes = b""
@@ -116,108 +128,82 @@ class Scripted:
 Entry: TypeAlias = Job | Keyless | Answered | Scripted
 
 
-@attrs.define(eq=False)
-class Part:
-    """Commands that are executed together: usually all those of a transaction.
+class TransactionPlan:
+    """The commands of a transaction, grouped by key.
 
     Attributes:
         entries: one for each command, in order.
         steps: by key.
         scripts: those without a key.
-        listings: how many of the commands are `LISTINGS`.
     """
 
-    entries: list[Entry] = attrs.field(factory=list)
-    steps: dict[bytes, TransactionStep] = attrs.field(factory=dict)
-    scripts: list[TransactionStep] = attrs.field(factory=list)
-    listings: int = 0
-
-    def place(
-        self, database: int, name: bytes, call: Call, *, is_write: bool
-    ) -> tuple[TransactionStep, int]:
-        """Add a call on a key. Before it, ask for the type that earlier listings have to see."""
-        key = prefix_of(database) + name
-        step = self.steps.get(key)
-        if step is None:
-            step = self.steps[key] = TransactionStep(key, database=database, name=name)
-        listings_served, _ = step.types[-1] if step.types else (0, None)
-        if is_write and self.listings > listings_served:
-            step.types = [*step.types, (self.listings, len(step.calls))]
-            step.calls.append(_TYPE)
-        step.calls.append(call)
-        step.is_write |= is_write
-        return step, len(step.calls) - 1
-
-    def types_at(self, listing: int, database: int) -> dict[bytes, str]:
-        """The types that keys had at a listing, if they were written after it; 0 is the first."""
-        found = {}
-        for step in self.steps.values():
-            at = next((at for before, at in step.types if before > listing), None)
-            if at is not None and step.database == database:
-                found[step.name] = str(step.answers[at])
-        return found
-
-
-class TransactionPlan:
-    """The parts of a transaction, while its commands are added."""
-
     def __init__(self) -> None:
-        self.parts: Final = [Part()]
-        self.reader = ""
-        """The name of the last command that reads a stored value; empty if none does."""
+        self.entries: Final = list[Entry]()
+        self.steps: Final = dict[bytes, TransactionStep]()
+        self.scripts: Final = list[TransactionStep]()
+        self._accesses: Final = dict[Access, str]()
+        """The name of the first command with each kind of access."""
+        self._uses_all_keys = False
+
+    def note(self, command: RedisCommand, words: Sequence[bytes]) -> None:
+        """Record what a command needs, for `why_refused`. Call this before adding the command."""
+        if access := _access_of(command, words):
+            self._accesses.setdefault(access, command.name.upper())
+        self._uses_all_keys |= command.uses_all_keys
 
     def add_answer(self, answer: Answer) -> None:
         """Add a command that needs no execution any more."""
-        self.parts[-1].entries.append(Answered(answer))
+        self.entries.append(Answered(answer))
 
     def add_keyless(self, name: str, arguments: Sequence[bytes], database: int) -> None:
         """Add a command that concerns no single key."""
-        part = self.parts[-1]
-        part.entries.append(Keyless(name, arguments, database))
-        if name in LISTINGS:
-            part.listings += 1
-        if name in FLUSHES:
-            self.parts.append(Part())
+        self.entries.append(Keyless(name, arguments, database))
 
     def add_script(self, script: Script, database: int) -> Scripted:
         """Add a script with at most one key."""
-        part = self.parts[-1]
         if script.keys:
-            self.reader = "eval"
-            step, at = part.place(database, script.keys[0], _SCRIPT, is_write=script.writes)
+            step, at = self._place(database, script.keys[0], _SCRIPT, is_write=script.writes)
         else:
             step = TransactionStep(b"", [_SCRIPT])
             at = 0
-            part.scripts.append(step)
+            self.scripts.append(step)
         step.scripts[at] = script
         step.is_local = True
         entry = Scripted(step, at)
-        part.entries.append(entry)
+        self.entries.append(entry)
         return entry
 
     def add_inspection(self, name: bytes, call: Call, database: int) -> None:
         """Add MEMORY USAGE or OBJECT for a key. Only the client's own node executes these."""
-        self.reader = call[0].decode()
-        step, at = self.parts[-1].place(database, name, call, is_write=False)
+        step, at = self._place(database, name, call, is_write=False)
         step.is_local = True
-        self.parts[-1].entries.append((step, at))
+        self.entries.append((step, at))
 
     def add(self, command: RedisCommand, words: Sequence[bytes], database: int) -> Iterator[None]:
         """Add a command on keys; yields after each key, so that the caller can pause."""
-        part = self.parts[-1]
-        if reads_value(command, words):
-            self.reader = command.name
         places = list[Place]()
         for key, call in command.calls_of(words):
-            places.append(part.place(database, key, call, is_write=command.is_write))
+            places.append(self._place(database, key, call, is_write=command.is_write))
             yield
         is_one = command.join is Join.ONE
-        part.entries.append(places[0] if is_one else Several(command, places))
+        self.entries.append(places[0] if is_one else Several(command, places))
+
+    def _place(
+        self, database: int, name: bytes, call: Call, *, is_write: bool
+    ) -> tuple[TransactionStep, int]:
+        """Add a call to the step of its key."""
+        key = prefix_of(database) + name
+        step = self.steps.get(key)
+        if step is None:
+            step = self.steps[key] = TransactionStep(key)
+        step.calls.append(call)
+        step.is_write |= is_write
+        return step, len(step.calls) - 1
 
     def has_one_key(self, watched: Collection[bytes]) -> bool:
         """Whether the transaction uses at most one key, including a watched one."""
-        steps = self.parts[0].steps
-        return len(self.parts) == 1 and len(steps) <= 1 and len({*steps, *watched}) <= 1
+        steps = self.steps
+        return not self._uses_all_keys and len(steps) <= 1 and len({*steps, *watched}) <= 1
 
     def why_refused(self, watched: Collection[bytes]) -> Problem | None:
         """The error for a transaction that needs an atomic step over several keys."""
@@ -225,12 +211,13 @@ class TransactionPlan:
             return None
         if watched:
             return ACROSS_KEYS
-        writes = len(self.parts) > 1 or any(each.is_write for each in self.parts[0].steps.values())
-        if not (self.reader and writes):
+        atomic = self._accesses.get(Access.ATOMIC)
+        if not atomic and len(self._accesses) == 1:
             return None
         return Problem(
-            "ERR a transaction on several keys is not atomic here, so it cannot both write and "
-            f"use stored values ({self.reader.upper()}); to send a batch, use "
+            "ERR a transaction on several keys is not atomic here, so it must either only read, or "
+            "only SET, DEL and EXPIRE without conditions, but this one uses "
+            f"{atomic or ' with '.join(self._accesses.values())}; to send a batch, use "
             f"pipeline(transaction=False) or omit MULTI; {SEVERAL_KEYS}",
             cause=ErrorCause.NEEDS_ORDER,
         )

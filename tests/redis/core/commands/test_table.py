@@ -7,8 +7,8 @@ from cluster.redis.core.commands.table import (
     SCRIPT,
     CommandFunctions,
     Trait,
+    is_plain_write,
     kind_of,
-    reads_value,
 )
 from cluster.redis.core.ordered.commands.database import runs
 from cluster.redis.core.ordered.commands.keys import ON_ROWS
@@ -36,34 +36,31 @@ def test_each_function_has_a_row():
     assert {*ON_ROWS, *HANDLERS} - COMMANDS.keys() == {FLUSH_OTHERS}
 
 
-def test_the_writes_that_only_set_delete_or_expire():
-    """A new write must be added here, or get a trait that says how it uses the stored value."""
-    on_keys = [each for each in COMMANDS.values() if each.function is not None]
-    assert {each.name for each in on_keys if not reads_value(each, [each.word])} == {
-        *("set", "setex", "psetex", "mset", "setrange", "setbit", "lset", "hset", "hmset"),
-        *("sadd", "zadd", "pfadd", "del", "unlink", "hdel", "srem", "zrem", "lrem", "ltrim"),
-        *("zremrangebyrank", "zremrangebyscore", "zremrangebylex"),
+def test_the_plain_writes():
+    shortest = {name: [each.word] * abs(each.arity) for name, each in COMMANDS.items()}
+    assert {name for name, words in shortest.items() if is_plain_write(COMMANDS[name], words)} == {
+        *("set", "setex", "psetex", "mset", "del", "unlink"),
         *("expire", "pexpire", "expireat", "pexpireat", "persist"),
     }
 
 
 @pytest.mark.parametrize(
-    ("line", "reads"),
+    ("line", "is_plain"),
     [
-        ("set nx get", False),
-        ("set k v EX 9", False),
+        ("set nx get", True),
+        ("set k v EX 9", True),
+        ("set k v pxat 9", True),
         ("set k v KEEPTTL", False),
-        ("set k v EX 9 nx", True),
-        ("set k v XX", True),
-        ("set k v GET", True),
-        ("zadd k 1 nx", False),
-        ("zadd k CH 1 incr", False),
-        ("zadd k ch gt 1 a", True),
-        ("zadd k INCR 1 a", True),
+        ("set k v EX 9 nx", False),
+        ("set k v XX", False),
+        ("set k v GET", False),
+        ("set k v IFEQ old", False),
+        ("expire k 9 NX", False),
+        ("pexpireat k 9 gt", False),
     ],
 )
-def test_options_that_read_the_stored_value(line, reads):
-    assert reads_value(COMMANDS[line.split()[0]], line.encode().split()) == reads
+def test_a_write_with_a_condition_is_not_plain(line, is_plain):
+    assert is_plain_write(COMMANDS[line.split()[0]], line.encode().split()) == is_plain
 
 
 def test_a_second_function_for_a_command_is_refused():

@@ -56,7 +56,7 @@ BY_DATABASE = {
         "BRPOP jobs 1": ("brpop", "wrong_database"),
         "MULTI; RENAME a b; EXEC": ("rename", "wrong_database"),
         "EVAL return(1) 2 a b": ("eval", "wrong_database"),
-        "EVAL redis.pcall('get','b') 1 a": ("get", "wrong_database"),
+        "MULTI; SREM a x; SADD b x; EXEC": ("exec", "wrong_database"),
         f"SET {HALF} v": ("set", "wrong_database"),
         f"GET {HALF}": ("get", "wrong_database"),
         f"INCR {HALF}": ("incr", "wrong_database"),
