@@ -41,6 +41,7 @@ from cluster.redis.core.commands.scans import cursor_in, scan_options
 from cluster.redis.core.commands.syntax import check_flush, measured_key, wrong_subcommand
 from cluster.redis.core.commands.table import CommandFunctions
 from cluster.redis.core.object_command import inspect
+from cluster.redis.core.versions import version_in
 from cluster.redis.port.client import DEFAULT_USER, RespClient
 from cluster.redis.port.cluster_queries import ClusterQueries
 from cluster.redis.port.keyspace import Keyspace, matching, prefix_of, slices
@@ -50,7 +51,7 @@ from cluster.redis.port.publisher import Publisher
 from cluster.redis.port.records.store import RecordStore
 from cluster.redis.port.reports.config import ConfigCommand
 from cluster.redis.port.reports.durability import Durability
-from cluster.redis.port.reports.info import VERSION, InfoCommand
+from cluster.redis.port.reports.info import InfoCommand
 from cluster.redis.port.reports.server import Reports
 from cluster.redis.port.scripts import Scripts
 
@@ -217,7 +218,7 @@ async def _hello(_: Services, client: RespClient, arguments: Sequence[bytes]) ->
     client.protocol, client.name = protocol, name
     return {
         b"server": b"redis",
-        b"version": VERSION,
+        b"version": version_in(client.database).value,
         b"proto": protocol,
         b"id": client.number,
         b"mode": b"standalone",
@@ -543,10 +544,10 @@ def _durability(services: Services, client: RespClient) -> Durability:
 
 
 @HANDLERS.executes("command")
-async def _command(services: Services, _: RespClient, arguments: Sequence[bytes]) -> Answer:
+async def _command(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
     if [word.upper() for word in arguments[:2]] == [b"LIST", b"FILTERBY"]:
         raise CommandError("ERR COMMAND LIST does not support filters")
-    return services.reports.command(arguments)
+    return services.reports.command(arguments, client)
 
 
 @HANDLERS.executes("config")

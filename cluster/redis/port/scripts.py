@@ -33,6 +33,7 @@ from cluster.redis.core.commands.syntax import help_of
 from cluster.redis.core.commands.table import NEEDS_ORDER, SEVERAL_KEYS, Join, RedisCommand, Trait
 from cluster.redis.core.object_command import inspect
 from cluster.redis.core.script_cache import ScriptCache
+from cluster.redis.core.versions import RedisVersion
 from cluster.redis.port.batches import joined
 from cluster.redis.port.keyspace import script_key
 from cluster.redis.port.lua.bridge import ScriptLimits
@@ -174,11 +175,11 @@ class ScriptRun:
         self._refused: Problem | None = None
         """Set if it has used another key. That fails the run, even if the script catches it."""
         cell.reseed(seed)
-        given = script.source, script.keys, script.arguments
+        given = script.source, script.keys, script.arguments, self._call, cell.value_max
         try:
             flags = flags_of(script.source, may_write=script.writes)
             self._writes = script.writes and "no-writes" not in (flags or ())
-            self.answer = run_script(*given, self._call, cell.value_max, seed=seed, limits=limits)
+            self.answer = run_script(*given, seed=seed, limits=limits, version=RedisVersion.CACHE)
         except CommandError as error:
             self.answer = error.problem
         self.answer = self._refused or self.answer

@@ -64,7 +64,6 @@ async def test_a_command_that_needs_an_ordered_database_names_its_url():
         _, _, refused, ended, value = await say.many(*(line.split() for line in lines))
         assert (refused, ended.split()[0], value) == (error, "EXECABORT", None)
         assert "--resp-ordered" in await say("EVAL return(redis.call('rename','a','b')) 1 a")
-        assert await say("COMMAND GETKEYS ZUNIONSTORE a 2 b c WEIGHTS 1 2") == [b"a", b"b", b"c"]
 
 
 @pytest.mark.slow
@@ -620,14 +619,14 @@ async def test_handshake_and_introspection_commands_get_redis_replies():
     async with redis_cluster(1) as cluster:
         say = await talker(cluster)
         hello = await say("HELLO 3 SETNAME web")
-        assert (hello[b"server"], hello[b"version"]) == (b"redis", b"7.4.0")
+        assert (hello[b"server"], hello[b"version"]) == (b"redis", b"7.2.0")
         assert [await say("CLIENT GETNAME"), await say("CLIENT ID")] == [b"web", 1]
         assert await say("CLIENT SETINFO LIB-NAME redis-py") == "OK"
         assert (await say("CLIENT MAINT_NOTIFICATIONS ON")).startswith("-ERR unknown subcommand")
         assert b"name=web" in await say("CLIENT INFO")
         assert await say("CONFIG GET save") == {b"save": b""}
         text = await say("INFO")
-        assert b"redis_version:7.4.0" in text
+        assert b"redis_version:7.2.0" in text
         assert b"\ntotal_commands_processed:8\r" in text
         assert b"\nused_memory:0\r\nused_memory_human:0.00M\r\nmaxmemory:0\r" in text
         assert (await say("COMMAND INFO get"))[0][:2] == [b"get", 2]

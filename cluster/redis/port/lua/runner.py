@@ -26,6 +26,7 @@ from cluster.redis.core.commands.answers import (
 from cluster.redis.core.commands.cell import CommandError
 from cluster.redis.core.commands.shebang import flags_of
 from cluster.redis.core.refused_commands import RefusedCommand, refusal_of
+from cluster.redis.core.versions import RedisVersion
 from cluster.redis.port.lua import bit, cjson, cmsgpack, patterns, structs
 from cluster.redis.port.lua.bridge import (
     RESULTS_MAX,
@@ -84,6 +85,7 @@ def run_script(
     only_compiles: bool = False,
     limits: ScriptLimits = ON_ONE_KEY,
     spend: Callable[[int], float] | None = None,
+    version: RedisVersion = RedisVersion.ORDERED,
 ) -> Answer:
     """Run a script; returns its result or error. A limit that it does not handle `is_limit`.
 
@@ -97,6 +99,7 @@ def run_script(
         only_compiles: whether it is checked, and not run.
         limits: of this run.
         spend: see `Bridge`. What it raises ends the run, as for `call`.
+        version: it gets this as `redis.REDIS_VERSION`.
     """
     try:
         from lupa import lua51  # noqa: PLC0415 - an extra
@@ -118,7 +121,7 @@ def run_script(
         max_memory=0,  # the sandbox sets it
     )
     bridge = Bridge(lua, lua51.lua_type, limits, spend)
-    host = _Host(bridge, call, seed)
+    host = _Host(bridge, call, seed, version)
     if len(source) + sum(map(len, arguments)) > limits.memory_bytes:
         return host.too_large
 
@@ -166,7 +169,8 @@ class _Host:
         refusals: those that the run has met, each with its error. A script may hide them.
     """
 
-    def __init__(self, bridge: Bridge, call: Call, seed: int) -> None:
+    def __init__(self, bridge: Bridge, call: Call, seed: int, version: RedisVersion) -> None:
+        self._version: Final = version
         self._bridge: Final = bridge
         self._execute: Final = call
         self._random = seed
@@ -211,7 +215,8 @@ class _Host:
         functions = self.call, self.call_with, self.tick, bridge.limit_memory, self.note_limit
         maxima = TICK_INSTRUCTIONS, patterns.WORK_MAX, limits.memory_bytes
         errors = limits.too_slow.encode(), limits.too_large.encode()
-        sandbox = lua.execute(_sandbox(), *functions, *maxima, *errors)
+        version = self._version.value, self._version.number
+        sandbox = lua.execute(_sandbox(), *functions, *maxima, *errors, *version)
         run, bridge.null, bridge.is_negative_zero = sandbox
         return run(lua.compile(bytecode), bridge.sequence(keys), bridge.sequence(arguments))
 

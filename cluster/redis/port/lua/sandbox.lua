@@ -4,7 +4,7 @@
 -- and an error. limit_memory(is_limited) switches the limit; note_limit(error) reports any limit.
 -- tick() counts so many instructions, and returns whether the script may go on.
 local python, python_with, tick, limit_memory, note_limit, instructions, work, memory, too_slow,
-  too_large = ...
+  too_large, version, version_number = ...
 local getinfo, sethook = debug.getinfo, debug.sethook
 local error, pcall, type, select, tonumber, tostring = error, pcall, type, select, tonumber, tostring
 local find, gsub = string.find, string.gsub
@@ -191,7 +191,7 @@ local redis = noting_missing('redis', {
   replicate_commands = function() return true end,
   log = function() end,
   LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
-  REDIS_VERSION = '7.4.0', REDIS_VERSION_NUM = 0x070400,
+  REDIS_VERSION = version, REDIS_VERSION_NUM = version_number,
 })
 
 local function caught(is_done, ...)

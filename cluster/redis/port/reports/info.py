@@ -16,13 +16,12 @@ from cluster.errors import ClusterError
 from cluster.net.addresses import parse_address
 from cluster.parsing.option_table import release
 from cluster.redis.channels import Channels
+from cluster.redis.core.versions import version_in
 from cluster.redis.port.client import RespClient
 from cluster.redis.port.cluster_queries import ClusterQueries
 from cluster.redis.port.keyspace import DATABASES, Keyspace, database_of
 from cluster.redis.port.reports.server import Reports
 
-VERSION: Final = b"7.4.0"
-"""The release of Redis that the ports report. Libraries check it before they let fields expire."""
 FEW_KEYS: Final = 1_000
 FEW_BYTES: Final = 4 << 20
 """INFO reads all keys if there are no more, and this node stores no more bytes."""
@@ -91,7 +90,7 @@ class InfoCommand:
     async def _server(self) -> _Fields:
         uptime_s = int(self._reports.uptime_s())
         fields: _Fields = {
-            "redis_version": VERSION.decode(),
+            "redis_version": version_in(self._client.database).value.decode(),
             "redis_mode": "standalone",
             "hypercache_version": release(),
             "hypercache_node": self._node.node_id,

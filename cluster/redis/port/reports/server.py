@@ -40,6 +40,7 @@ SETTINGS: Final[Mapping[str, str]] = {
 SPREAD_S: Final = 0.3
 """How long a sentinel waits for the status of another node, before it names its own."""
 
+_CACHE_COMMANDS: Final = {name: each for name, each in COMMANDS.items() if not each.needs_order}
 _SENTINEL: Final = {
     "masters": 0,
     **dict.fromkeys(("get-master-addr-by-name", "master", "replicas", "sentinels", "slaves"), 1),
@@ -103,22 +104,21 @@ class Reports:
         self.activity: Final = Activity(log.node)
         self.refusals: Final = refusals or RefusalLog(log.node)
 
-    def command(self, arguments: Sequence[bytes]) -> Answer:
-        """COMMAND [COUNT | LIST | INFO [name ...] | DOCS [name ...] | GETKEYS command]."""
+    def command(self, arguments: Sequence[bytes], client: RespClient) -> Answer:
+        """COMMAND and its subcommands. They know only what the client's database executes."""
+        known = COMMANDS if client.database in ORDERED_DATABASES else _CACHE_COMMANDS
         subcommand, rest = (arguments[0].lower(), arguments[1:]) if arguments else (b"info", ())
         if subcommand == b"count" and not rest:
-            return len(COMMANDS)
+            return len(known)
         if subcommand == b"list":
-            return [name.encode() for name in COMMANDS]
-        names = [word.lower().decode("latin-1") for word in rest] or list(COMMANDS)
+            return [name.encode() for name in known]
+        names = [word.lower().decode("latin-1") for word in rest] or list(known)
         if subcommand == b"info":
-            return [_described(COMMANDS[name]) if name in COMMANDS else None for name in names]
+            return [_described(known[name]) if name in known else None for name in names]
         if subcommand == b"docs":
-            return {
-                name.encode(): _documented(COMMANDS[name]) for name in names if name in COMMANDS
-            }
+            return {name.encode(): _documented(known[name]) for name in names if name in known}
         if subcommand == b"getkeys" and rest:
-            return _keys_of(rest)
+            return _keys_of(known.get(names[0]), rest)
         return wrong_subcommand("command", arguments[0], ("count", "getkeys"))
 
     def settings_for(self, client: RespClient) -> Mapping[str, str]:
@@ -220,8 +220,7 @@ def _documented(command: RedisCommand) -> Answer:
     }
 
 
-def _keys_of(words: Sequence[bytes]) -> Answer:
-    command = COMMANDS.get(words[0].lower().decode("latin-1"))
+def _keys_of(command: RedisCommand | None, words: Sequence[bytes]) -> Answer:
     if command is None:
         raise CommandError("ERR Invalid command specified")
     is_script = kind_of(command.word) is SCRIPT

@@ -11,6 +11,7 @@ from cluster.client.control.key_listing import KeyListing
 from cluster.config import Config
 from cluster.config.redis_ports import PortKind
 from cluster.redis.core.commands.answers import NO_LIST
+from cluster.redis.core.commands.table import COMMANDS
 from cluster.redis.port.reports import info, server
 from tests.gateway.kit.identities import rules
 from tests.redis.port.talk import redis_cluster, talker
@@ -26,6 +27,32 @@ def test_settings_are_the_options_of_the_node():
     assert "appendfsync" not in server.settings_of(
         Config(data_dir="d", fsync_interval_s=5), clients_max=9
     )
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("database", "version", "number"), [(1, b"7.2.0", 0x070200), (16, b"7.4.0", 0x070400)]
+)
+@virtual()
+async def test_a_database_announces_only_what_it_executes(database, version, number):
+    async with redis_cluster(1) as cluster:
+        say = await talker(cluster)
+        await say(f"SELECT {database}")
+        assert (await say("HELLO"))[b"version"] == version
+        assert b"redis_version:%s\r" % version in await say("INFO server")
+        script = b"return {redis.REDIS_VERSION, redis.REDIS_VERSION_NUM}"
+        assert await say("EVAL", script, b"0") == [version, number]
+        executed = [
+            each.word for each in COMMANDS.values() if database > 15 or not each.needs_order
+        ]
+        assert await say("COMMAND LIST") == [*await say("COMMAND DOCS")] == executed
+        assert [name for name, *_ in await say("COMMAND")] == executed
+        assert await say("COMMAND COUNT") == len(executed)
+        assert [
+            await say("HTTL h FIELDS 1 f") == [-2],
+            await say("COMMAND INFO HTTL") != [None],
+            await say("COMMAND GETKEYS ZUNIONSTORE a 2 b c WEIGHTS 1 2") == [b"a", b"b", b"c"],
+        ] == [database > 15] * 3
 
 
 @virtual()
