@@ -51,7 +51,7 @@ class DiskOptions:
     """For images and templates, whose users can then choose either in any way."""
 
     refuses_ordered: bool = False
-    """Whether the cache port refuses databases 16 to 31 for lack of a disk. It is no option."""
+    """Whether the node refuses ordered databases for lack of a disk. It is no option."""
 
     fsync_interval_s: float = option(
         "fsync-interval",

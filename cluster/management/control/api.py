@@ -554,7 +554,7 @@ class ControlApi(ControlAccess):
             statistics = await ask(refs.replicator, GetReplicatorStatistics(), timeout_s)
             recovery = await ask(refs.replicator, GetRecovery(), timeout_s)
             body |= _records_status(statistics, recovery)
-            is_used = body["ordered_records"] or body["row_bytes"]
+            is_used = body["ordered_records"] or body["row_bytes"] or self._config.refuses_ordered
             body["logs"] = await self._logs(timeout_s) if is_used else []
         if "journal" not in skipped:
             body["disk"] = await self._disk(timeout_s)

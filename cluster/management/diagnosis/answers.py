@@ -98,8 +98,9 @@ class Answer:
 
 
 def holder_of_ordered(statuses: Sequence[Answer]) -> SurveyedMember | None:
-    """Return a member that holds records of ordered databases; None if these are not used."""
-    return next((x.member for x in statuses if (x.body or {}).get("ordered_records")), None)
+    """Return a member that holds or refuses an ordered database; None if these are not used."""
+    bodies = ((each.member, each.body or {}) for each in statuses)
+    return next((x for x, body in bodies if body.get("ordered_records") or body.get("logs")), None)
 
 
 def database_text(row: Mapping[str, Any]) -> str:

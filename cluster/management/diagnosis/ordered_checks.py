@@ -119,6 +119,22 @@ def _of_owners(situation: Situation) -> Iterator[_Problem]:
     """Yield the problems of running owners. Other checks report the nodes that are down."""
     nodes = {each.id: each for each in situation.nodes}
     logs = logs_of(situation.survey.statuses)
+    refusals = [
+        (node.id, log["database"])
+        for node in nodes.values()
+        for log in node.status.get("logs", ())
+        if log.get("is_refused")
+    ]
+    if refusals:
+        names = named(sorted({node for node, _ in refusals}), ", ")
+        labels = ", ".join(map(database_label, sorted({database for _, database in refusals})))
+        yield _Problem(
+            f"Ordered databases need a disk on {names}",
+            f"database {labels} is refused by {names}, which a restart would empty",
+            f"restart {names}, one at a time, with --data-dir DIR, or accept that loss with "
+            "--memory-only",
+            is_warning=not any(logs[database]["commits"] for _, database in refusals),
+        )
     for node in nodes.values():
         owned = [each for each in logs.values() if node.id in each["owners"]]
         needed = sum(each["row_bytes"] for each in owned)
@@ -130,7 +146,7 @@ def _of_owners(situation: Situation) -> Iterator[_Problem]:
                 f"raise --memory-max on {node.id}: each owner holds a database whole",
             )
         for log in node.status.get("logs", ()):
-            if log["disk_failure"]:
+            if log["disk_failure"] and not log.get("is_refused"):
                 yield _Problem(
                     f"Node {node.id} cannot save an ordered database",
                     f"{node.id} cannot save database {database_label(log['database'])}: "

@@ -1,10 +1,20 @@
 """What a log needs from the disk of its node."""
 
 from collections.abc import Callable
-from typing import Protocol
+from typing import Final, Protocol
 
 from cluster.redis.core.ordered.log.entries import Image, LogEntry, Position
 from cluster.redis.core.ordered.log.stored import StoredLog
+
+NO_DISK: Final = "it was started without --data-dir"
+
+
+def refusal_by(nodes: str) -> str:
+    """Return why these owners refuse a log, and the remedy."""
+    return (
+        f"{nodes} would lose this database in a restart: start every node with --data-dir DIR, or "
+        "accept that with --memory-only"
+    )
 
 
 class LogDisk(Protocol):

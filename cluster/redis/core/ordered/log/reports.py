@@ -48,6 +48,7 @@ class LogState:
         leader: the node that it follows, or itself; empty: none is known.
         position: of its last entry. The index is the number of commits.
         members: the in-sync owners.
+        is_refused: whether this node has neither a disk nor `--memory-only`.
         lags: of the other owners; empty unless this node leads.
     """
 
@@ -60,4 +61,5 @@ class LogState:
     memory_bytes: int
     is_caught_up: bool
     disk_failure: str
+    is_refused: bool
     lags: tuple[OwnerLag, ...]

@@ -10,6 +10,7 @@ from typing import Final
 import attrs
 
 from cluster.core.types import NodeId
+from cluster.redis.core.ordered.log.disk import NO_DISK, refusal_by
 from cluster.redis.core.ordered.log.entries import START, Image, LogEntry, Position
 from cluster.redis.core.ordered.log.messages import (
     EntryJoiner,
@@ -94,18 +95,22 @@ class LogReplica:
         self.accepted_at, self._accepted_in = inf, 0
         """When the disk was last given an entry, and the number of the request that brought it."""
         self._disk: Final = host.open_disk and host.open_disk(database, log, self._on_disk)
+        if host.refuses_logs:
+            host.outbox.log("error", f"ordered database {database}: {refusal_by(host.node)}")
         scheduler.start(self._maintain())
         scheduler.start(self._drop_if_not_owned())
 
     @property
     def saved(self) -> Position:
-        """The last position on the disk, or in memory if there is no disk."""
-        return self._saved if self._disk else self.log.last
+        """The last position on the disk, or in memory with `--memory-only`."""
+        return self._saved if self._disk or self._host.refuses_logs else self.log.last
 
     @property
     def disk_failure(self) -> str:
         """Why the disk does not work; empty if it does."""
-        return self._disk.failure if self._disk else ""
+        if self._disk is None:
+            return NO_DISK if self._host.refuses_logs else ""
+        return self._disk.failure
 
     @property
     def memory_bytes(self) -> int:
@@ -117,6 +122,8 @@ class LogReplica:
     @property
     def is_caught_up(self) -> bool:
         """Whether it has the rows or cannot hold them, and the members suffice for the target."""
+        if self._host.refuses_logs:  # this stops a rolling restart or a ring change in time
+            return False
         is_saved = self.saved != START or bool(self.disk_failure)
         owners, epoch = self._host.owners(self.database), self._up_to_date_in
         # An earlier ring may have had the same owners, and others in between.
@@ -141,6 +148,7 @@ class LogReplica:
             self.is_confirmed,
             abilities,
             host.reserve_room(self.database, survey.needed_bytes),
+            host.refuses_logs,
         )
 
     # ------------------------------------------------------------------ for any leader

@@ -15,6 +15,7 @@ from typing import Final
 import attrs
 
 from cluster.core.types import NodeId, Stamp
+from cluster.redis.core.ordered.log.disk import refusal_by
 from cluster.redis.core.ordered.log.entries import Image, Position
 from cluster.redis.core.ordered.log.messages import AskToLead, LogSurvey, LogSurveyed
 from cluster.redis.core.ordered.log.owners import has_majority
@@ -28,7 +29,7 @@ from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
 from cluster.redis.core.ordered.storing import REPLACED, DatabaseStore, StoreFailedError
 from cluster.redis.core.ordered.table import RowTable
-from cluster.redis.core.ordered.transactions import DIRECT
+from cluster.redis.core.ordered.transactions import DIRECT, Ending, TransactionOutcome
 
 SURVEY_S: Final = 0.1
 SURVEYS_MAX: Final = 10
@@ -57,7 +58,11 @@ class Candidate:
 
 
 class CandidateSearch:
-    """Finds the `Candidate` for one database."""
+    """Finds the `Candidate` for one database.
+
+    Attributes:
+        refusal: the outcome of all transactions while owners without disks prevent commits.
+    """
 
     def __init__(
         self,
@@ -73,6 +78,7 @@ class CandidateSearch:
         self._number = 0
         self._answers: dict[NodeId, LogSurveyed] = {}
         self._ways: dict[NodeId, NodeId] = {}
+        self.refusal: TransactionOutcome | None = None
 
     def on_surveyed(self, node: NodeId, answer: LogSurveyed, way: NodeId) -> None:
         """Take an owner's answer."""
@@ -119,6 +125,7 @@ class CandidateSearch:
                 asked = [*dict.fromkeys((*asked, *host.reachable))]
             if not unanswered() or (is_enough and is_certain and not needed_bytes):
                 break
+        self._check_refusals(registration, answers)
         if not is_enough:
             absent = ", ".join([each for each in owners.current if each not in answers])
             raise StoreFailedError(
@@ -134,6 +141,27 @@ class CandidateSearch:
         rooms = {x: size for x in owners.everyone if (size := host.memory.size_of(x))}
         rooms |= {x: each.room_bytes for x, each in answers.items() if x in owners.everyone}
         return Candidate(best, answers[best], best in intact, term, stamp, registration, rooms)
+
+    def _check_refusals(
+        self, registration: Registration, answers: Mapping[NodeId, LogSurveyed]
+    ) -> None:
+        """Raise if too many owners refuse the log. A new log needs all, and another a majority.
+
+        Without that, a node takes over only to copy the rows to an owner that has restarted.
+        """
+        owners, self.refusal = self._host.owners(self._database), None
+        refusing = sorted([x for x in owners.everyone if x in answers and answers[x].refuses_logs])
+        is_enough = registration.members and has_majority(owners.current, {*answers} - {*refusing})
+        if is_enough or not refusing:
+            return
+        why = refusal_by(", ".join(refusing))
+        if registration.term:  # clients should wait for a queue that exists
+            self.refusal = TransactionOutcome(Ending.UNAVAILABLE, [why.encode()])
+        else:
+            self.refusal = TransactionOutcome.refused(why)
+        origins = {each.origin for node, each in answers.items() if node in owners.everyone}
+        if not registration.members or len(origins) == 1:
+            raise StoreFailedError(why)
 
     def _latest(
         self, registration: Registration, answers: Mapping[NodeId, LogSurveyed]
