@@ -1,11 +1,9 @@
-"""Nodes of the last release lead for upgraded ones, until the last of them has stopped."""
+"""Nodes of this release and the last one share the logs of ordered databases."""
 
 import random
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 
 import pytest
-import redis
 import trio
 
 from cluster.launch import launch_cluster
@@ -91,19 +89,14 @@ def change_collections(node, elements, fields):
         assert client.lpop("list") == elements.pop(0)
 
 
-def is_converted(cluster):
-    return any("16 was converted to a log" in node.log_path.read_text() for node in cluster.nodes)
-
-
-def mixed_cluster(folder, **options):
+def mixed_cluster(folder):
     """Start n1 with this release, and n2 and n3 with the last one."""
     lay_out(folder, LAST_RELEASE)
     install(ROOT, folder, "n1")
     command = (*python_with(folder / "{node}"), "-m", "cluster.node")
     disk = "--data-dir", str(folder / "{node}-data")
-    return launch_cluster(
-        3, options=(*UNHURRIED, *disk), command=command, log_dir=folder / "logs", **options
-    )
+    options = *UNHURRIED, *PORT, *disk
+    return launch_cluster(3, options=options, command=command, log_dir=folder / "logs")
 
 
 async def upgrade(node, folder):
@@ -112,7 +105,7 @@ async def upgrade(node, folder):
     await node.restart()
 
 
-async def test_the_last_release_leads_until_its_last_node_is_killed(tmp_path):
+async def test_all_nodes_serve_a_database_while_they_are_killed_and_upgraded(tmp_path):
     strings = {b"s%d" % size: bytes(size) for size in SIZES}
     elements, fields = [], {}
 
@@ -121,7 +114,7 @@ async def test_the_last_release_leads_until_its_last_node_is_killed(tmp_path):
             await trio.to_thread.run_sync(change_collections, node, elements, fields)
             await trio.to_thread.run_sync(read_and_change, node, strings)
 
-    async with mixed_cluster(tmp_path, own_options=[PORT] * 3) as cluster:
+    async with mixed_cluster(tmp_path) as cluster:
         first, second, third = cluster.nodes
         with redis_at(first, 16) as client:
             client.mset(strings)
@@ -130,26 +123,10 @@ async def test_the_last_release_leads_until_its_last_node_is_killed(tmp_path):
         await upgrade(second, tmp_path)
         await use_all_nodes()
         await trio.to_thread.run_sync(work_under_load, first)
-        assert not is_converted(cluster)
 
         await upgrade(third, tmp_path)
         await trio.to_thread.run_sync(take_all_work, second)
         await use_all_nodes()
-        assert is_converted(cluster)
     for node in cluster.nodes:
         assert "Traceback" not in node.log_path.read_text()
         assert " has sent " not in node.log_path.read_text(), "a message was not understood"
-
-
-async def test_a_last_old_node_without_a_redis_port_does_not_hold_up_the_conversion(tmp_path):
-    def has_task():
-        with suppress(redis.exceptions.ClusterError), redis_at(first, 16) as client:
-            return client.lrange("tasks", 0, -1) == [TASK]
-
-    async with mixed_cluster(tmp_path, own_options=[PORT, PORT, ()]) as cluster:
-        first, second, _ = cluster.nodes
-        with redis_at(first, 16) as client:
-            client.rpush("tasks", TASK)
-        await upgrade(second, tmp_path)
-        await trio.to_thread.run_sync(wait_for, has_task)
-    assert is_converted(cluster)

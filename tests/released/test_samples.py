@@ -37,13 +37,14 @@ from tests.cli.backups.test_backup import bodies, run
 from tests.cluster.kit.memory_cluster import ALL, empty_cluster
 from tests.process.cluster.test_rolling_upgrade import LAST_RELEASE
 from tests.process.kit.raw import PATIENCE_S
-from tests.released.samples import content, ordered
+from tests.released.samples import content, full, ordered
 from tests.released.samples.content import DAY_S, NODES, up_to
 
 pytestmark = pytest.mark.slow
 
 ARCHIVES = sorted(Path(__file__).with_name("samples").glob("*.tar.xz"))
 FIVE_NODES = sorted((Path(__file__).with_name("samples") / "five-nodes").glob("*.tar.xz"))
+FULL = sorted((Path(__file__).with_name("samples") / "full").glob("*.tar.xz"))
 OPTIONS = {"resp": "0.0.0.0:6379"}
 DOWNTIME_S = 60
 KINDS = {
@@ -103,8 +104,8 @@ def sample(request, tmp_path, monkeypatch):
 
 
 def test_every_release_has_a_sample():
-    assert {(0, minor, 0) for minor in range(11)} <= {*map(release_of, ARCHIVES)}
-    for archives in ARCHIVES, FIVE_NODES:
+    assert {(0, minor, 0) for minor in range(12)} <= {*map(release_of, ARCHIVES)}
+    for archives in ARCHIVES, FIVE_NODES, FULL:
         assert any(each.name.endswith(f"-{LAST_RELEASE}.tar.xz") for each in archives)
 
 
@@ -118,12 +119,12 @@ async def disk_of(directory):
 
 
 @asynccontextmanager
-async def restarted(sample, directories):
+async def restarted(sample, directories, **options):
     """Start n1, n2 and so on with these data directories."""
     async with empty_cluster(boots_max=3) as cluster:
         for number, directory in enumerate(directories, 1):
             cluster.set_disk(f"n{number}", await disk_of(sample.folder / directory))
-        await cluster.found(len(directories), data_dir="disk", **OPTIONS)
+        await cluster.found(len(directories), data_dir="disk", **OPTIONS, **options)
         yield cluster
 
 
@@ -340,7 +341,12 @@ async def value_at(ask, key):
         case "set":
             return {*await ask("SMEMBERS", key)}
         case "hash":
-            return as_dict(await ask("HGETALL", key))
+            fields = as_dict(await ask("HGETALL", key))
+            expiries = await ask("HPEXPIRETIME", key, "FIELDS", len(fields), *fields)
+            if {*expiries} == {-1}:
+                return fields
+            pairs = zip(fields.values(), expiries, strict=True)
+            return ordered.ExpiringHash(zip(fields, pairs, strict=True))
         case "zset":
             scores = as_dict(await ask("ZRANGE", key, 0, -1, "WITHSCORES"))
             assert await ask("ZMSCORE", key, *scores) == [*scores.values()]  # these are other rows
@@ -376,7 +382,7 @@ async def assert_ordered_databases(cluster, expected):
 async def test_ordered_databases_of_five_nodes_open_whole(sample):
     async with restarted(sample, ordered.NODES) as cluster:
         await trio.sleep(PATIENCE_S)  # a leader puts the popped task back
-        await assert_ordered_databases(cluster, ordered.after_last_writes())
+        await assert_ordered_databases(cluster, ordered.after_last_writes(sample.release))
         await assert_event_setting(cluster, ordered.EVENTS)
         assert quarantined(cluster) == []
 
@@ -391,7 +397,7 @@ async def test_exports_of_five_nodes_are_imported_whole(sample, name):
         await cluster.found(1, **OPTIONS)
         ran = await run(cluster, "import", sample.folder / name)
         assert (ran.code, ran.err) == (0, "")
-        await assert_ordered_databases(cluster, ordered.DATABASES)
+        await assert_ordered_databases(cluster, ordered.databases_of(sample.release))
 
 
 @since(0, 10, archives=FIVE_NODES)
@@ -402,7 +408,7 @@ async def test_snapshots_of_different_ages_are_restored_whole(sample):
         await cluster.found(1, **OPTIONS)
         ran = await run(cluster, "restore", "--snapshots", *snapshots)
         assert ran.code == 0, ran.err
-        await assert_ordered_databases(cluster, ordered.DATABASES)
+        await assert_ordered_databases(cluster, ordered.databases_of(sample.release))
         if sample.release >= (0, 11):  # logs need no history
             return
 
@@ -411,6 +417,88 @@ async def test_snapshots_of_different_ages_are_restored_whole(sample):
         to_file = "--to-file", sample.folder / "restored.hc"
         ran = await run(cluster, "restore", "--snapshots", *snapshots, *to_file)
         assert ran.code == 1, "the sample does not depend on its history"
+
+
+FULL_OPTIONS = {
+    "memory_max_bytes": 1 << 20,
+    "value_max_bytes": 16 << 10,
+    "tombstone_max_bytes": 64 << 10,
+}
+NEVER_EVICTED = {full.PROTECTED}
+"""The purposes in a full cache that today's nodes protect from eviction."""
+READS = {str: ["GET"], dict: ["HGETALL"], set: ["SMEMBERS"], list: ["LRANGE", 0, -1]}
+
+
+async def assert_full_cache(cluster, sample, omitted=frozenset()):
+    """Check every key, value and expiry, so also that no evicted key has returned."""
+    expiries, session_expiries = sample.facts["expiries"]
+    expiries = {key: expiries[key] for key in expiries.keys() - omitted}
+    pages = {key: full.PAGES[key] for key in expiries.keys() & full.PAGES}
+    assert 0 < len(pages) < len(full.PAGES)
+    assert 0 < len(session_expiries) < len(full.SESSIONS)
+    values = pages | {key: call.value for key, call in full.CALLS.items()}
+    async with cluster.client() as cache:
+        assert await cache.get_many([*full.PAGES, *full.CALLS], consistency=ALL) == values
+    async with cluster.redis_link("redis", tuple) as link:
+
+        async def ask_each(keys, name, *words):
+            answers = await link.ask([[name, key, *words] for key in keys], PATIENCE_S)
+            return dict(zip(keys, answers, strict=True))
+
+        async def assert_keys(database, expected):
+            _, keys = await link.ask([["SELECT", database], ["KEYS", "*"]], PATIENCE_S)
+            assert await ask_each(keys, "PEXPIRETIME") == expected
+
+        await link.open("n1")
+        await assert_keys(content.CACHE, expiries)
+        for key, (_, value, _) in full.COMMANDS.items():
+            found = (await ask_each([key], *READS[type(value)]))[key]
+            assert (as_dict if type(value) is dict else type(value))(found) == value, key
+        await assert_keys(full.SESSIONS_DATABASE, session_expiries)
+        sessions = {key: full.SESSIONS[key] for key in session_expiries}
+        assert await ask_each(sessions, "GET") == sessions
+
+
+async def protected_keys(cluster):
+    keys = [*full.CALLS, *full.COMMANDS]
+    marks = await bodies(cluster, *map(str.encode, keys), part=is_protected)
+    return {key for key, mark in zip(keys, marks, strict=True) if mark}
+
+
+def keys_with(purposes):
+    return {key for key, each in (full.CALLS | full.COMMANDS).items() if each.purpose in purposes}
+
+
+@since(0, 11, archives=FULL)
+@virtual()
+async def test_a_full_cache_opens_whole(sample):
+    async with restarted(sample, NODES) as cluster:  # a limit might evict more pages
+        await assert_full_cache(cluster, sample)
+        assert await protected_keys(cluster) == keys_with(NEVER_EVICTED)
+        assert quarantined(cluster) == []
+
+
+@since(0, 11, archives=FULL)
+@virtual()
+async def test_a_full_cache_accepts_writes_and_keeps_what_is_protected(sample):
+    async with restarted(sample, NODES, **FULL_OPTIONS) as cluster, cluster.client() as cache:
+        for keys in batched([*full.PAGES][:600], 50, strict=True):
+            await cache.set_many({f"new {key}": full.PAGES[key] for key in keys}, ttl=DAY_S)
+        assert await keys_in(cluster) >= {*keys_with(NEVER_EVICTED), full.LOCK}
+
+
+@since(0, 11, archives=FULL)
+@pytest.mark.parametrize(
+    "name", ["export.hc", pytest.param("export.jsonl", marks=pytest.mark.nightly)]
+)
+@virtual()
+async def test_exports_of_a_full_cache_fit_a_node_with_the_same_options(sample, name):
+    async with empty_cluster() as cluster:
+        await cluster.found(1, **OPTIONS, **FULL_OPTIONS)
+        ran = await run(cluster, "import", sample.folder / name)
+        assert (ran.code, ran.err) == (0, "")
+        await assert_full_cache(cluster, sample, omitted={full.LOCK})
+        assert await protected_keys(cluster) == keys_with(NEVER_EVICTED)
 
 
 @pytest.mark.process
@@ -455,12 +543,17 @@ def test_the_codes_in_a_trace_are_explained_by_its_header(sample, capsys):
 @since(0, 11)
 def test_a_trace_has_evidence_faults_commits_and_client_failures(sample, capsys):
     with TraceReader(sample.folder / "traces" / "n1.trace") as reader:
-        assert "LogAppend" in {each.type for each in reader}
+        records = [*reader]
+    assert "LogAppend" in {each.type for each in records}
+    stored = [json.loads(x.outcome) for x in records if x.kind in (Kind.DECISION, Kind.PROBLEM)]
     assert show_traces([str(sample.folder / "traces"), "--story", "--json"]) == 0
     rows = [*map(json.loads, capsys.readouterr().out.splitlines())]
     assert {row["kind"] for row in rows} >= {"injected_fault", "leads_database", "client_call"}
     evidence = [each for row in rows for each in row["evidence"]]
     assert ("received", "n1") in [(each["reason"], each.get("sender")) for each in evidence]
+    for fields in stored:
+        assert fields.get("detail", "") in {row["detail"] for row in rows}
+        assert any(fields.get("evidence", {}).items() <= each.items() for each in evidence), fields
 
 
 @since(0)

@@ -35,10 +35,7 @@ NODES = ("n1", "n2", "n3")
 COMMANDS = ("status", "ring", "top", "doctor")
 STALLED = ("replicator", "hint_queue", "ring_keeper")
 EXCEPTIONS = {
-    "f38cb472c": {
-        f"*.hypercache_dist_ordered_{name}_total is missing": "ordered databases have no pages"
-        for name in ("checkpoints", "page_reads_repeated", "pages")
-    },
+    "eda9f07ec": {},
 }
 """For each release, patterns of the lines of `changes` that are intended, and why."""
 

@@ -44,7 +44,7 @@ async def assert_readable(node, sources):
         assert [each["keys"] for each in json.loads(ran.stdout)["databases"]] == [1]
 
 
-async def test_any_node_answers_before_and_after_the_conversion(tmp_path):
+async def test_any_node_answers_during_and_after_an_upgrade(tmp_path):
     lay_out(tmp_path, LAST_RELEASE)
     sources = ROOT, tmp_path / "earlier"
     command = (*python_with(tmp_path / "{node}"), "-m", "cluster.node")

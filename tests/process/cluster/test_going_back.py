@@ -3,13 +3,11 @@
 import re
 import shutil
 import subprocess
-from contextlib import asynccontextmanager, suppress
-from itertools import batched
+from contextlib import asynccontextmanager
 from pathlib import Path
 
 import attrs
 import pytest
-import redis
 import trio
 
 from cluster.client import connect
@@ -30,7 +28,6 @@ from tests.process.cluster.test_rolling_upgrade import (
     run_every_kind,
 )
 from tests.process.kit import every_kind
-from tests.process.kit.breaking import page, wait_until
 from tests.process.kit.raw import PATIENCE_S, UNHURRIED
 
 pytestmark = pytest.mark.process
@@ -59,14 +56,14 @@ class Machines:
         return self.folder / "earlier"
 
     @asynccontextmanager
-    async def cluster_of(self, source, *options, nodes=3):
+    async def cluster_of(self, source, *options):
         folder = self.folder
         for node_id in ("n1", "n2", "n3"):
             install(source, folder, node_id)
         command = (*python_with(folder / "{node}"), "-m", "cluster.node")
         disk = ("--data-dir", str(folder / "{node}-data"))
         async with launch_cluster(
-            nodes, options=(*OPTIONS, *disk, *options), command=command, log_dir=folder / "logs"
+            3, options=(*OPTIONS, *disk, *options), command=command, log_dir=folder / "logs"
         ) as cluster:
             yield cluster
         for node in cluster.nodes:
@@ -88,10 +85,10 @@ class Machines:
         assert await node.wait() == 0
         await self.start_with(source, node)
 
-    async def change_one_by_one(self, source, cluster, users, count=3):
-        """Change the first nodes to the release in `source`, while the users go on."""
+    async def change_one_by_one(self, source, cluster, users):
+        """Change each node to the release in `source`, while the users go on."""
         first, second, _ = cluster.nodes
-        for node in cluster.nodes[:count]:
+        for node in cluster.nodes:
             users.redis_node = second if node is first else first
             await self.change(source, cluster, node)
             await trio.to_thread.run_sync(users.wait_for_turns)
@@ -134,15 +131,6 @@ async def assert_the_last_release_has_everything(machines, node, hyperloglogs):
     pass_tasks(17, node, node)
 
 
-async def assert_the_last_release_has_all_but_logs(machines, node, hyperloglogs):
-    await run_every_kind("check-unordered", python_with(machines.earlier), node)
-    with redis_at(node) as client:
-        assert client.get("visitors") == hyperloglogs[0]
-        assert client.set("claimed", "free", nx=True)
-    databases = (await page(node, "/dist/databases"))["databases"]
-    assert ["a later release" in each["error"] for each in databases] == [True, True]
-
-
 async def export(node, backup):
     await trio.run_process([*THIS_PYTHON, "-m", "cluster", "export", backup, "--target", node.ws])
 
@@ -174,10 +162,7 @@ async def test_the_last_release_opens_the_disks_of_crashed_nodes_and_a_backup(
         await at_all_nodes(cluster, NodeProcess.kill)
         await assert_the_last_release_imports(machines, backup, hyperloglogs)
         await at_all_nodes(cluster, lambda node: machines.start_with(machines.earlier, node))
-        await assert_the_last_release_has_all_but_logs(machines, first, hyperloglogs)
-        await at_all_nodes(cluster, NodeProcess.kill)
-        await at_all_nodes(cluster, lambda node: machines.start_with(ROOT, node))
-        assert hyperloglogs_at(first) == hyperloglogs, "the last release has left the logs alone"
+        await assert_the_last_release_has_everything(machines, first, hyperloglogs)
 
 
 @pytest.mark.nightly
@@ -190,15 +175,14 @@ async def test_the_last_release_imports_json_lines(machines):
 
 
 @pytest.mark.nightly
-async def test_an_unfinished_upgrade_is_rolled_back_under_load_and_repeated(machines):
-    async with machines.cluster_of(machines.earlier) as cluster:
+async def test_nodes_go_back_one_by_one_under_load_and_are_upgraded_again(machines):
+    async with machines.cluster_of(ROOT) as cluster:
         first = cluster.nodes[0]
+        hyperloglogs = await store_everything(first)
         with Users(cluster, python_with(machines.earlier)) as users:
             await trio.to_thread.run_sync(users.start)
             await trio.to_thread.run_sync(users.wait_for_turns)
-            await machines.change_one_by_one(ROOT, cluster, users, count=2)
-            hyperloglogs = await store_everything(first)
-            await machines.change_one_by_one(machines.earlier, cluster, users, count=2)
+            await machines.change_one_by_one(machines.earlier, cluster, users)
             await assert_the_last_release_has_everything(machines, first, hyperloglogs)
             await machines.change_one_by_one(ROOT, cluster, users)
             expected = await trio.to_thread.run_sync(users.end)
@@ -209,32 +193,6 @@ async def test_an_unfinished_upgrade_is_rolled_back_under_load_and_repeated(mach
                 assert client.pfcount("visitors") == 3
 
 
-async def can_read(client):
-    with suppress(redis.exceptions.ClusterError):
-        return await trio.to_thread.run_sync(client.dbsize)
-
-
-@pytest.mark.nightly
-async def test_the_last_release_takes_back_a_database_that_does_not_fit(machines):
-    """The pages are spread over five nodes, but each owner of a log would need all of them."""
-    values = {b"%d" % number: bytes(100_000) for number in range(540)}
-    for name in ("n4", "n5"):
-        (machines.folder / name).symlink_to(machines.earlier)
-    async with machines.cluster_of(machines.earlier, "--memory-max", "48MiB", nodes=5) as cluster:
-        first = cluster.nodes[0]
-        with redis_at(first, 16) as client:
-            for keys in batched(values, 5, strict=False):
-                client.mset({key: values[key] for key in keys})
-        await at_all_nodes(cluster, NodeProcess.kill)
-        await at_all_nodes(cluster, lambda node: machines.start_with(ROOT, node))
-        with redis_at(first, 16) as client, pytest.raises(redis.RedisError, match="needs 52 MiB"):
-            client.dbsize()
-        await machines.change(machines.earlier, cluster, cluster.nodes[-1])
-        with redis_at(first, 16) as client:
-            await wait_until(can_read, client)
-            assert {key: client.get(key) for key in values} == values
-
-
 @pytest.mark.nightly
 def test_the_last_release_opens_the_directory_of_a_shared_node(machines):
     def run(python, step, *ports):
@@ -242,7 +200,7 @@ def test_the_last_release_opens_the_directory_of_a_shared_node(machines):
         subprocess.run([*python, "-c", SHARED_NODE_USER, *arguments], check=True)
 
     run(THIS_PYTHON, "store", "resp", "resp_ordered")
-    run(python_with(machines.earlier), "check-unordered", "resp", "resp_ordered")
+    run(python_with(machines.earlier), "check", "resp", "resp_ordered")
 
 
 @pytest.mark.nightly

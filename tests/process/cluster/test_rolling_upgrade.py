@@ -24,7 +24,7 @@ from tests.process.kit.raw import PATIENCE_S, UNHURRIED
 pytestmark = pytest.mark.process
 
 ROOT = Path(__file__).parents[3]
-LAST_RELEASE = "f38cb472c"
+LAST_RELEASE = "eda9f07ec"
 CALLERS = 6
 TASK = b'{"properties": {"delivery_tag": "t"}}'
 QUEUE_DATABASE = 19
@@ -181,9 +181,8 @@ class Users(ExitStack):
         redis_node: where redis-py connects when its connection is closed.
     """
 
-    def __init__(self, cluster, earlier_python, *, has_queue=True):
+    def __init__(self, cluster, earlier_python):
         super().__init__()
-        self._has_queue = has_queue
         self._addresses, self._python = cluster.addresses, earlier_python
         self.redis_node = cluster.nodes[0]
 
@@ -213,8 +212,7 @@ class Users(ExitStack):
             socket_timeout=PATIENCE_S,
         )
         self.queue = QueueUser("queue", self.enter_context(redis.Redis.from_pool(pool)))
-        if self._has_queue:
-            self._own.append(self.enter_context(self.queue))
+        self._own.append(self.enter_context(self.queue))
 
     def wait_for_turns(self):
         self._program.stdin.write(b"\n")

@@ -1,4 +1,4 @@
-"""Celery runs each task once while the nodes are upgraded and their queues become logs."""
+"""Celery runs each task once while the nodes are upgraded."""
 
 import os
 import subprocess
@@ -68,9 +68,6 @@ async def test_no_task_is_lost_or_repeated(tmp_path, nodes):
     sent, ran, logs = tmp_path / "sent", tmp_path / "ran", tmp_path / "logs"
     ran.touch()
 
-    def conversions():
-        return "".join(x.read_text() for x in logs.iterdir()).count("was converted to a log")
-
     async def wait_for_tasks():
         wanted = len(numbers_in(sent)) + TASKS_PER_STEP
         await wait_for(lambda: max(numbers_in(ran), default=0) >= wanted)
@@ -81,7 +78,6 @@ async def test_no_task_is_lost_or_repeated(tmp_path, nodes):
         with celery_programs(cluster, sent, ran) as producer:
             await wait_for_tasks()
             for node in cluster.nodes:
-                assert conversions() == 0, "a node still runs the last release"
                 drained = await drain(cluster, node)
                 assert drained.returncode == 0, drained.stderr
                 assert await node.wait() == 0
@@ -93,7 +89,6 @@ async def test_no_task_is_lost_or_repeated(tmp_path, nodes):
             assert await trio.to_thread.run_sync(producer.wait) == 0
             await wait_for(lambda: {*numbers_in(ran)} >= {*numbers_in(sent)})
         assert Counter(numbers_in(ran)) == Counter(numbers_in(sent))
-        await wait_for(lambda: conversions() >= 2)  # also the database without clients
         with redis_at(cluster.nodes[-1], 16) as client:
             assert (client.llen("celery"), client.hlen("unacked")) == (0, 0)
         with redis_at(cluster.nodes[-1], IDLE_DATABASE) as client:

@@ -49,10 +49,7 @@ def machines(tmp_path):
 
 @pytest.fixture(params=["upgrade", "going back"])
 def sources(request, machines):
-    """The release that makes the member void, and the release that follows it.
-
-    Ordered databases are checked only in an upgrade, since the last release cannot read logs.
-    """
+    """The release that makes the member void, and the release that follows it."""
     return (machines.earlier, ROOT) if request.param == "upgrade" else (ROOT, machines.earlier)
 
 
@@ -76,8 +73,7 @@ async def cluster_with_void_n3(machines, before, after):
             assert await has_void(node, "n3")
         yield cluster
         await assert_all_replicas_answer_with(cluster, dict.fromkeys(LOGGED_OUT))
-        step = "check" if after == ROOT else "check-unordered"
-        await run_every_kind(step, python_with(after), third)
+        await run_every_kind("check", python_with(after), third)
 
 
 async def bring_back_n3(machines, source, cluster):
@@ -96,7 +92,7 @@ async def test_no_call_fails_if_the_void_member_changes_its_release_first(machin
     before, after = sources
     async with cluster_with_void_n3(machines, before, after) as cluster:
         first, second, third = cluster.nodes
-        with Users(cluster, python_with(machines.earlier), has_queue=after == ROOT) as users:
+        with Users(cluster, python_with(machines.earlier)) as users:
             await trio.to_thread.run_sync(users.start)
             await trio.to_thread.run_sync(users.wait_for_turns)
             ran = await drain(cluster, third)  # as the loop of the manual does
@@ -109,8 +105,7 @@ async def test_no_call_fails_if_the_void_member_changes_its_release_first(machin
             expected = await trio.to_thread.run_sync(users.end)
         await crash_and_start_all(cluster)
         await assert_all_replicas_answer_with(cluster, expected)
-        if after == ROOT:
-            users.queue.assert_all_tasks_are_there_once(third)
+        users.queue.assert_all_tasks_are_there_once(third)
 
 
 class PatientUser:
@@ -133,8 +128,7 @@ class PatientUser:
                 await self._cache.set(f"kept-{self.turns}", 1)
                 await self._cache.set(f"deleted-{self.turns}", 1)
                 await self._cache.delete(f"deleted-{self.turns}")
-                if self._redis_node:
-                    await trio.to_thread.run_sync(self._add_task)
+                await trio.to_thread.run_sync(self._add_task)
                 self.turns += 1
                 if self._is_over:
                     return
@@ -157,10 +151,9 @@ class PatientUser:
         kept = {f"kept-{turn}": 1 for turn in turns}
         deleted = {f"deleted-{turn}": None for turn in turns}
         await assert_all_replicas_answer_with(cluster, kept | deleted)
-        if self._redis_node:
-            with redis_at(self._redis_node, QUEUE_DATABASE) as client:
-                tasks = client.lrange("done", 0, -1) + client.lrange("waiting", 0, -1)
-            assert list(map(int, tasks)) == turns
+        with redis_at(self._redis_node, QUEUE_DATABASE) as client:
+            tasks = client.lrange("done", 0, -1) + client.lrange("waiting", 0, -1)
+        assert list(map(int, tasks)) == turns
 
 
 async def test_nothing_is_lost_if_the_void_member_changes_its_release_last(machines, sources):
@@ -174,7 +167,7 @@ async def test_nothing_is_lost_if_the_void_member_changes_its_release_last(machi
             connect(*cluster.addresses, timeout=PATIENCE_S) as cache,
             trio.open_nursery() as nursery,
         ):
-            user = PatientUser(cache, first if after == ROOT else None)
+            user = PatientUser(cache, first)
             nursery.start_soon(user.work)
             await user.wait_for_turns()
             for node in (first, second):

@@ -1,6 +1,6 @@
 """Stores a value of every kind, and checks that another release finds them and can go on with them.
 
-    python every_kind.py store|check|check-unordered TIMEOUT_S URL REDIS_URL
+    python every_kind.py store|check TIMEOUT_S URL REDIS_URL
 
 As a program it uses the release in PYTHONPATH. `check` changes the values, so it works only once.
 The nodes need `OPTIONS`.
@@ -97,13 +97,9 @@ def store(cache, ordinary, ordered):
     store_stream(ordered)
 
 
-def check_unordered(cache, ordinary, _ordered):
+def check(cache, ordinary, ordered):
     check_by_python(cache)
     check_by_redis(ordinary)
-
-
-def check(cache, ordinary, ordered):
-    check_unordered(cache, ordinary, ordered)
     check_by_redis(ordered)
     check_stream(ordered)
 
@@ -115,7 +111,7 @@ def main(step, timeout, url, redis_url):
             stack.enter_context(redis.from_url(f"{redis_url}/{n}", socket_timeout=float(timeout)))
             for n in DATABASES
         ]
-        {"store": store, "check": check, "check-unordered": check_unordered}[step](cache, *clients)
+        {"store": store, "check": check}[step](cache, *clients)
 
 
 if __name__ == "__main__":

@@ -2,7 +2,7 @@
 
     python -m tests.released.samples.add COMMIT
 
-This takes about six minutes, half of them waiting for a purge. The archive contains:
+This takes about seven minutes, three of them waiting for a purge. The archive contains:
 
 * `n1/`, `n2/`, `n3/`: data directories. n3 was killed before the last changes.
 * `n3-outdated/`: an earlier copy, with keys that the other nodes have purged since.
@@ -16,6 +16,12 @@ A second archive of that name, in `five-nodes/`, has the ordered databases of `o
 * `n1/` to `n5/`: data directories. All nodes were killed at once.
 * `snapshots/n1/` to `snapshots/n5/`: earlier copies from three different times.
 * `export.hc`, `export.jsonl` and `facts.json`.
+
+A third one, in `full/`, has the cache of `full.py`, which has evicted keys:
+
+* `n1/` to `n3/`: data directories. All nodes were killed at once.
+* `export.hc` and `export.jsonl`.
+* `facts.json`: the time, and the expiry of each key that was not evicted, by database.
 """
 
 import argparse
@@ -48,7 +54,7 @@ from tests.process.cluster.test_rolling_upgrade import (
 from tests.process.kit.breaking import wait_until
 from tests.process.kit.raw import UNHURRIED
 from tests.process.programs.test_long_absence import has_void
-from tests.released.samples import content, ordered
+from tests.released.samples import content, full, ordered
 
 FLUSH_S = 3
 PURGE_S = 150
@@ -66,8 +72,12 @@ class Release:
     source: Path
     sample: Path
 
+    @property
+    def numbers(self):
+        return tuple(map(int, self.version.split(".")))
+
     def is_at_least(self, *version):
-        return tuple(map(int, self.version.split("."))) >= version
+        return self.numbers >= version
 
     async def run(self, *arguments):
         command = [*python_with(f"{self.source}:{ROOT}"), "-m", *arguments]
@@ -138,11 +148,11 @@ def commit(node, database, commands):
         transaction.execute()
 
 
-def store_databases(nodes):
+def store_databases(release, nodes):
     """Replace all keys, each in one commit, so that a repetition changes only the pages."""
-    for database, keys in ordered.DATABASES.items():
-        for node, key in zip(cycle(nodes), keys):
-            commit(node, database, [["DEL", key], *ordered.commands_for(database, key)])
+    for database, keys in ordered.databases_of(release.numbers).items():
+        for node, (key, value) in zip(cycle(nodes), keys.items()):
+            commit(node, database, [["DEL", key], *ordered.commands_for(database, key, value)])
 
 
 async def write_five_nodes(release):
@@ -154,7 +164,7 @@ async def write_five_nodes(release):
             client.sadd("flushed", *range(2000))
             client.flushdb()
         for group in ordered.SNAPSHOTS:
-            store_databases(cluster.nodes)
+            store_databases(release, cluster.nodes)
             if group != ordered.SNAPSHOTS[0]:
                 await compact(first, sample, ordered.MAIN)
             await trio.sleep(CHECKPOINT_S)
@@ -166,9 +176,36 @@ async def write_five_nodes(release):
             await release.run("cluster", "export", sample / name, "--target", first.ws)
         with redis_at(second, ordered.QUEUES) as worker:
             assert worker.brpop(["celery", "celery\x06\x163"])
-            commit(first, ordered.MAIN, ordered.LAST_WRITES)
+            commit(first, ordered.MAIN, content.up_to(release.numbers, ordered.LAST_WRITES))
             await at_all_nodes(cluster, NodeProcess.kill)
     (sample / "facts.json").write_text(json.dumps({"written_at": time.time()}))
+
+
+def expiries_at(node):
+    found = []
+    for database in content.CACHE, full.SESSIONS_DATABASE:
+        with redis_at(node, database) as client:
+            found.append({key.decode(): client.pexpiretime(key) for key in sorted(client.keys())})
+    return found
+
+
+async def write_full(release):
+    sample = release.sample
+    disk = "--data-dir", f"{sample}/{{node}}"
+    async with release.cluster(3, *UNHURRIED, *disk, *full.OPTIONS) as cluster:
+        first = cluster.nodes[0]
+        await release.write("fill", first.ws, first.resp)
+        expiries = None
+        while expiries != (expiries := expiries_at(first)):  # eviction goes on for a while
+            for name in ("export.hc", "export.jsonl"):
+                (sample / name).unlink(missing_ok=True)
+                await release.run("cluster", "export", sample / name, "--target", first.ws)
+            await trio.sleep(CHECKPOINT_S)
+        await at_all_nodes(cluster, NodeProcess.kill)
+    if evicted := {*full.CALLS, *full.COMMANDS, full.LOCK} - expiries[0].keys():
+        sys.exit(f"{sorted(evicted)} were evicted, so no sample was saved: run this again")
+    facts = {"written_at": time.time(), "expiries": expiries}
+    (sample / "facts.json").write_text(json.dumps(facts))
 
 
 async def write_shared(release):
@@ -238,7 +275,11 @@ def main():
     commit = parser.parse_args().commit
     version = version_of(commit)
     samples, name = Path(__file__).parent, f"{version}-{commit}.tar.xz"
-    writers = {samples / "five-nodes" / name: write_five_nodes, samples / name: write_sample}
+    writers = {
+        samples / "full" / name: write_full,
+        samples / "five-nodes" / name: write_five_nodes,
+        samples / name: write_sample,
+    }
     if not (missing := [archive for archive in writers if not archive.exists()]):
         parser.error(f"{name} exists, and samples are never rewritten")
     for archive in missing:

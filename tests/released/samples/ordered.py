@@ -1,7 +1,7 @@
 """What the samples in `five-nodes/` contain: ordered databases with every kind of row.
 
-Samples are never rewritten, so this content must not change. A database is a dictionary of keys.
-The Python type of a value stands for its Redis type.
+Samples are never rewritten, so only add content, under the first release whose sample has it.
+A database is a dictionary of keys. The Python type of a value stands for its Redis type.
 """
 
 from itertools import chain
@@ -22,6 +22,10 @@ TASKS = [TASK % (number, number) for number in range(3)]
 
 class SortedSet(dict):
     """The score of each member."""
+
+
+class ExpiringHash(dict):
+    """The value of each field and its expiry, which is -1 if it has none."""
 
 
 @attrs.frozen
@@ -83,33 +87,56 @@ DATABASES = {
     },
     LAST: {"key:1": "another database", "list": ["a", "b"]},
 }
-"""The content of the exports and snapshots."""
+EXPIRING_HASHES = {
+    "large codes": ExpiringHash(
+        {name: ("v", FAR_MS + n if n % 3 else -1) for n, name in enumerate(_names("code", 1000))}
+        | {"long": ("z" * 20_000, FAR_MS)}
+    ),
+    "small codes": ExpiringHash(kept=("a", -1), early=("b", FAR_MS - 1), late=("c", FAR_MS + 9)),
+    "one code": ExpiringHash(only=("a", FAR_MS)),
+}
+"""In `MAIN` since 0.11.0."""
 EXPIRIES = {
     (MAIN, "key:7"): FAR_MS,
     (MAIN, "long string"): FAR_MS + 1,
     (MAIN, "hash"): FAR_MS + 2,
+    (MAIN, "small codes"): FAR_MS + 5,
     (QUEUES, "events"): FAR_MS + 3,
     (LAST, "list"): FAR_MS + 4,
 }
 
-LAST_WRITES = [
-    ["DEL", "deleted later", "key:0"],
-    ["INCR", "counter"],
-    ["SET", "new", "in the tail"],
-    ["SET", "expired", "during the downtime", "EX", SHORT_TTL_S],
-    ["HDEL", "hash", "long"],
-    ["LREM", "list", 1, DATABASES[MAIN]["list"][500]],
-    ["ZADD", "sorted set", "inf", "lowest"],
-]
+LAST_WRITES = {
+    (0, 10): [
+        ["DEL", "deleted later", "key:0"],
+        ["INCR", "counter"],
+        ["SET", "new", "in the tail"],
+        ["SET", "expired", "during the downtime", "EX", SHORT_TTL_S],
+        ["HDEL", "hash", "long"],
+        ["LREM", "list", 1, DATABASES[MAIN]["list"][500]],
+        ["ZADD", "sorted set", "inf", "lowest"],
+    ],
+    (0, 11): [
+        ["HPERSIST", "small codes", "FIELDS", 1, "early"],
+        ["HEXPIRE", "small codes", SHORT_TTL_S, "FIELDS", 1, "late"],
+        ["HSETEX", "small codes", "PXAT", FAR_MS, "FIELDS", 1, "new", "d"],
+        ["HEXPIRE", "one code", SHORT_TTL_S, "FIELDS", 1, "only"],
+        ["HPEXPIREAT", "small hash", FAR_MS, "FIELDS", 1, "f"],
+    ],
+}
 """Sent to `MAIN` just before the nodes are killed, so they are in no page or image.
 
 A worker also pops a task, and never confirms it.
 """
 
 
-def after_last_writes():
+def databases_of(release):
+    """Return the content of the exports and snapshots."""
+    return DATABASES | {MAIN: DATABASES[MAIN] | (EXPIRING_HASHES if release >= (0, 11) else {})}
+
+
+def after_last_writes(release):
     """Return the content of the data directories, once the popped task has been put back."""
-    main = DATABASES[MAIN]
+    main = databases_of(release)[MAIN]
     changed = {key: main[key] for key in main.keys() - {"deleted later", "key:0"}} | {
         "counter": "42",
         "new": "in the tail",
@@ -117,12 +144,16 @@ def after_last_writes():
         "list": main["list"][:500] + main["list"][501:],
         "sorted set": SortedSet(main["sorted set"] | {"lowest": float("inf")}),
     }
+    if release >= (0, 11):
+        del changed["one code"]
+        changed["small codes"] = ExpiringHash(kept=("a", -1), early=("b", -1), new=("d", FAR_MS))
+        changed["small hash"] = ExpiringHash(f=("v", FAR_MS))
     return DATABASES | {MAIN: changed}
 
 
-def commands_for(database, key):
-    """Yield the commands that create a key of `DATABASES`."""
-    match value := DATABASES[database][key]:
+def commands_for(database, key, value):
+    """Yield the commands that create a key."""
+    match value:
         case str():
             yield ["SET", key, value]
         case list():
@@ -131,6 +162,10 @@ def commands_for(database, key):
             yield ["SADD", key, *sorted(value)]
         case SortedSet():
             yield ["ZADD", key, *chain.from_iterable(map(reversed, value.items()))]
+        case ExpiringHash():
+            for field, (text, expiry_ms) in value.items():
+                expiry = () if expiry_ms < 0 else ("PXAT", expiry_ms)
+                yield ["HSETEX", key, *expiry, "FIELDS", 1, field, text]
         case dict():
             yield ["HSET", key, *chain.from_iterable(value.items())]
         case Stream():

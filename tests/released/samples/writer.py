@@ -9,7 +9,7 @@ import redis
 from cluster.client import Consistency
 from cluster.client.blocking import connect
 from cluster.client.caching import cached
-from tests.released.samples import content
+from tests.released.samples import content, full
 from tests.released.samples.content import DAY_S, DELETED, PURGED, up_to
 
 PATIENCE_S = 30
@@ -93,6 +93,26 @@ def change(release, address):
             cache.get_or_load("claimed", lambda: os._exit(0))
 
 
+def fill(_release, address, redis_address):
+    """Overflow the memory, and then write the keys that must not be evicted yet."""
+    client = redis.from_url(f"redis://{redis_address}/0", protocol=2)
+    sessions = redis.from_url(f"redis://{redis_address}/{full.SESSIONS_DATABASE}", protocol=2)
+    with connect(address, timeout=PATIENCE_S) as cache:
+        for key, page in full.PAGES.items():
+            cache.set(key, page, ttl=DAY_S)
+        for key, session in full.SESSIONS.items():
+            assert sessions.set(key, session, nx=True, pxat=content.FAR_MS)
+        for key, call in full.CALLS.items():
+            takes_function = call.method in full.TAKE_FUNCTIONS
+            argument = (lambda *_, value=call.value: value) if takes_function else call.value
+            getattr(cache, call.method)(key, argument, **call.options)
+        for key, commands in full.COMMANDS.items():
+            for name, *words in commands.writes:
+                client.execute_command(name, key, *words)
+        with cache.lock("held", ttl=DAY_S):
+            os._exit(0)  # without releasing the lock
+
+
 def share(release, directory):
     from cluster.local import shared  # noqa: PLC0415 - 0.1.0 has none
 
@@ -104,5 +124,5 @@ def share(release, directory):
 
 if __name__ == "__main__":
     step, version, *arguments = sys.argv[1:]
-    steps = {"store": store, "expire": expire, "change": change, "share": share}
+    steps = {"store": store, "expire": expire, "change": change, "fill": fill, "share": share}
     steps[step](tuple(map(int, version.split("."))), *arguments)
