@@ -93,8 +93,7 @@ async def _examined(name: str, address: str, access: NodeAccess) -> ExistingNode
 
     if re.fullmatch(r"c\d.*", name):
         raise NotPossible(f"--target: the node id {name} is the name of a scenario's client")
-    if "active" not in await ask("faults", action="list"):
-        raise NotPossible(f"--target: {name} runs release 0.10.0, whose faults do not end")
+    await ask("faults", action="list")  # fails without --chaos
     crashes, status = watch.crashes(await ask("actors")), await ask("status")
     offset_ms = status["wall_ms"] - round(time.time() * 1000)  # noqa: TID251 - this world is real
     return ExistingNode(name, address, status["boot"], status["memory_max"] > 0, offset_ms, crashes)

@@ -41,7 +41,7 @@ class MembersUpdate:
 
     members: list[MemberEntry]
     uses_host_zones: bool = False
-    """Reserved. Nodes send True, or a node of release 0.10.0 bootstraps a different ring."""
+    """Reserved."""
 
 
 ToPeer: TypeAlias = (

@@ -16,8 +16,7 @@ from cluster.cli.exits import DONE, UNAVAILABLE
 from cluster.cli.parsing import Commands
 from cluster.cli.shell import Shell
 from cluster.cli.terminal.output import Printer
-from cluster.core.messages.operations import FailureDetail
-from cluster.errors import InvalidValue, Unavailable
+from cluster.errors import Unavailable
 from cluster.management.diagnosis.answers import SurveyedMember
 
 _COLUMNS: Final = ("actor", "state", "mailbox", "peak", "oldest", "handled", "restarts", "note")
@@ -36,12 +35,7 @@ async def _actors(shell: Shell, arguments: argparse.Namespace) -> int:
     if arguments.node is not None:
         members = [member_named(members, arguments.node, "actors")]
     if arguments.actor is not None:
-        try:
-            body = await ask_member(shell, members[0], "actor", name=arguments.actor)
-        except InvalidValue as error:
-            if error.detail != FailureDetail.UNKNOWN_TOPIC:
-                raise
-            raise InvalidValue(f"upgrade {arguments.node} to see the state of its actors") from None
+        body = await ask_member(shell, members[0], "actor", name=arguments.actor)
         _show_actor(output, body)
         return UNAVAILABLE if body["unanswered"] else DONE
     answers = await ask_all(shell, members, "actors")
@@ -90,7 +84,7 @@ def _cells(actor: Mapping[str, Any]) -> tuple[Any, ...]:
     )
     return (
         actor["path"].split("/", 2)[2],
-        actor.get("problem") or actor["state"],  # release 0.10.0 names no problem
+        actor["problem"] or actor["state"],
         actor["queue_len"] + actor["control_len"],
         actor["queue_peak"],
         _cell("oldest_s", round(actor["oldest_s"], 1) or None),

@@ -178,10 +178,6 @@ def _with_timeout(shell: Shell, timeout_s: float) -> Shell:
 async def _members(shell: Shell) -> dict[str, SurveyedMember]:
     """Return the members. Unlike the topic `members`, this works while `peers` is frozen."""
     _, body = await first_answer(shell, "faults", {"action": "list"})
-    if "members" not in body:
-        raise Unavailable(
-            "fault: the node runs release 0.10.0, whose faults do not end: upgrade it"
-        )
     return {name: SurveyedMember(name, at) for name, at in sorted(body["members"].items())}
 
 

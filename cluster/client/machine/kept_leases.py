@@ -17,8 +17,7 @@ def tell_keepers(
     leases: AbstractSet[KeepLease], links: Iterable[ClientLink], send: Callable[[ClientLink], None]
 ) -> None:
     """Queue the changes that make the oldest of these connections keep exactly these leases."""
-    able = (link for link in links if link.keeps_leases)
-    for rank, link in enumerate(able):
+    for rank, link in enumerate(links):
         wanted = frozenset(leases if rank < KEEPERS else ())
         if wanted != link.leases:
             link.notes += sorted(attrs.evolve(each, ttl_ms=0) for each in link.leases - wanted)

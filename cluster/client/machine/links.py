@@ -26,7 +26,7 @@ import attrs
 from cluster.client.machine.health import NodeHealth
 from cluster.core.backoff import RetryDelays
 from cluster.core.membership.home import Home
-from cluster.core.messages.leases import KEEP_LEASE_RELEASE, KeepLease
+from cluster.core.messages.leases import KeepLease
 from cluster.core.messages.operations import Poll
 from cluster.core.ring.ring_spec import UNKNOWN_ADDRESS, RingMember, RingSpec
 from cluster.core.types import COUNTER_BITS, MS_PER_S, Level
@@ -146,8 +146,6 @@ class ClientLink(NodeHealth):
     """Rounds and messages of the direct path that the driver has not fetched yet."""
     poll: Poll | None = None
     """The poll of a shared near cache that the driver has not fetched yet."""
-    keeps_leases: bool = False
-    """Whether the node's release knows `KeepLease`."""
     leases: frozenset[KeepLease] = frozenset()
     """The leases that the node is asked to keep."""
     notes: list[KeepLease] = attrs.field(factory=list)
@@ -346,7 +344,6 @@ class Links:
         link.cluster = welcome.cluster
         link.value_bytes_max = welcome.value_max
         link.takes_any_keys = welcome.takes_any_keys
-        link.keeps_leases = tuple(welcome.release) >= KEEP_LEASE_RELEASE
         link.tells_ring = welcome.ring is not None
         if node_id in self.members:
             found = _with_first(link.address, self.members[node_id])

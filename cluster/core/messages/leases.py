@@ -1,11 +1,6 @@
 """The message by which a client lets nodes renew its lock while its own threads cannot run."""
 
-from typing import Final
-
 import attrs
-
-KEEP_LEASE_RELEASE: Final = (0, 11)
-"""The first release whose nodes accept `KeepLease`."""
 
 
 @attrs.frozen(order=True)

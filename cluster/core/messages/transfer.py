@@ -148,7 +148,7 @@ class WarmBits:
             have confirmed nothing yet, and during a ring change.
         needs_void: whether the sender needs the void members back, because the remaining owners
             cannot form all quorums.
-        evicts: whether the sender evicts at `memory_bytes`. Release 0.10.0 does not say.
+        evicts: whether the sender evicts at `memory_bytes`.
         awaits_rows: whether the sender waits for the rows of an ordered database.
     """
 

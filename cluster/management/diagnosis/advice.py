@@ -66,7 +66,7 @@ def when_settled(situation: Situation, advice: str) -> str:
 
 
 def for_failing_disks(situation: Situation, disks: Sequence[str]) -> str:
-    """Return the remedies that these nodes report. A node of an earlier release reports none."""
+    """Return the remedies that these nodes report."""
     remedies = {x.id: (x.status.get("disk") or {}).get("remedy") for x in situation.nodes}
     return named(remedies.get(each) or disk_remedy(None, each) for each in disks)
 

@@ -460,7 +460,7 @@ class Peers(Behaviour[PeersMessage]):
         )
 
     def _send(self, link: Ref[Outgoing], entries: list[MemberEntry]) -> None:
-        update = MembersUpdate(entries, uses_host_zones=True)
+        update = MembersUpdate(entries)
         link.hand_over(Outgoing(self._ring.header, [update], urgent=True))
 
     def _unreachable_addresses(self) -> tuple[UnreachableAddress, ...]:

@@ -6,10 +6,7 @@ import pytest
 import trio
 
 from actors.testing import virtual
-from cluster.core.messages.operations import FailureDetail
-from cluster.errors import InvalidValue
 from cluster.management.control.actor_topic import SUBSYSTEMS
-from tests.cli.commands.test_survey import three_nodes
 from tests.cli.kit.simulated_shell import SimulatedShell
 from tests.cluster.kit.memory_cluster import memory_cluster
 
@@ -132,12 +129,3 @@ async def test_open_rounds_and_pulls_name_the_peers_that_they_wait_for():
         assert (n1["partitions"], n3["partitions"]) == (0, pulls["facts"]["recovering"])
         assert (n3["state"], n3["partitions"]) == ("awaiting a page", 256)
         system.resume("replicator")
-
-
-async def test_a_member_of_the_last_release_must_be_upgraded():
-    world = three_nodes()
-    world.environment = {"HYPERCACHE_TARGET": "n1:1"}
-    unknown = InvalidValue("unknown topic").with_detail(FailureDetail.UNKNOWN_TOPIC)
-    world.nodes["n1:1"]["actor"] = unknown
-    ran = await world.run("actors", "n1", "hint_queue")
-    assert (ran.code, "upgrade n1" in ran.err) == (2, True)

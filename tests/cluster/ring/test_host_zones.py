@@ -8,8 +8,6 @@ from actors.testing import virtual
 from cluster.core.ring.host_zones import with_host_zones
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingMember, RingSpec
-from cluster.services.peers import peers
-from cluster.wire.messages import MembersUpdate
 from tests.cluster.kit.memory_cluster import empty_cluster
 from tests.cluster.kit.ring_changes import ring_of
 
@@ -68,22 +66,3 @@ async def test_founders_and_joiners_keep_replicas_on_different_hosts(founders):
         assert [each.id for each in ring.members] == list(HOSTS)
         assert all({HOSTS[node] for node in row} == set("abc") for row in ring.table.rows)
         assert not cluster.logged("is configured for weight")
-
-
-@pytest.mark.slow
-@virtual()
-async def test_founders_announce_that_they_use_host_zones(monkeypatch):
-    """Without this flag, a founder of release 0.10.0 would bootstrap a different ring."""
-    sent = []
-
-    def recorded_update(*args, **kwargs):
-        sent.append(MembersUpdate(*args, **kwargs))
-        return sent[-1]
-
-    monkeypatch.setattr(peers, "MembersUpdate", recorded_update)
-    async with empty_cluster() as cluster:
-        share_hosts(cluster.network)
-        for name in HOSTS:
-            await start(cluster, name, bootstrap_expect=len(HOSTS))
-        await cluster.serving()
-    assert {each.uses_host_zones for each in sent} == {True}

@@ -111,7 +111,7 @@ def test_a_link_that_comes_up_is_told_all_members():
     told = world.deliver(LinkUp("h2:1", world.link(1), "n2", 200))
     header = FrameHeader(clock=0, epoch=0, digest=0)
     entry = MemberEntry("n2", "h2:1", 200, "", 1.0)
-    update = Outgoing(header, [MembersUpdate([OWN, entry], uses_host_zones=True)], urgent=True)
+    update = Outgoing(header, [MembersUpdate([OWN, entry])], urgent=True)
     assert told[-1] == ("peers/link-1", update)
 
 
