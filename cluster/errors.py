@@ -169,7 +169,7 @@ class ValueTooLarge(ClusterError):
 class StoreFull(ClusterError):
     """The node has no memory left for a write (`--memory-max`, `--eviction`).
 
-    Eviction is disabled or cannot keep up, or counters and locks have used up their memory. Nothing
+    Eviction is disabled or cannot keep up, or state has used up its share of the memory. Nothing
     was done. Reads, deletes and writes that shrink a value still work.
     """
 

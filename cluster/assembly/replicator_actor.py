@@ -87,6 +87,7 @@ def empty_table(config: Config, found: FoundJournal | None) -> RecordTable:
         config.memory_max_bytes,
         evicts=config.eviction != "none",
         saved_slots=0 if found is None else found.watermark_slots,
+        cache_databases=config.resp_evict,
     )
 
 
@@ -111,6 +112,7 @@ def make_replicator(
         reply_bytes_max=min(REPLY_BYTES, config.frame_max_bytes // 2),
         client_reply_bytes_max=config.frame_max_bytes // 2,
         commands=KEY_COMMANDS,
+        may_name_keys=wiring.access_control.authority.shows_all_keys,
         hedging=not config.no_hedging,
         read_repair=not config.no_read_repair,
         memory_max=config.memory_max_bytes,

@@ -260,6 +260,7 @@ class Cache:
         *,
         timeout: Duration | None = None,
         strict: bool = False,
+        evictable: bool | None = None,
     ) -> T:
         """Return a key's value, or call `loader` and store its result if the key is missing.
 
@@ -278,7 +279,9 @@ class Cache:
         vars(load)["__wrapped__"] = given  # names the loader in the log
         asked = load if callable(given) else given  # let the session reject a non-callable
         return result_of(
-            self._session.get_or_load(key, asked, ttl, stale, timeout=timeout, strict=strict)
+            self._session.get_or_load(
+                key, asked, ttl, stale, timeout=timeout, strict=strict, evictable=evictable
+            )
         )
 
     @overload

@@ -30,6 +30,7 @@ import msgpack
 from cluster.core.messages.operations import STAMP_FOLLOWS
 from cluster.core.storage import record
 from cluster.core.storage.clock import STAMP_BYTES
+from cluster.core.storage.protection import Purpose
 from cluster.core.types import KEY_BYTES_MAX, MS_PER_S, bad_key_length
 from cluster.core.values import Consistency
 from cluster.errors import InvalidKey, InvalidValue, ProtocolError
@@ -423,6 +424,15 @@ def amount_of(data: bytes) -> int:
     if type(amount) is not int:
         raise ProtocolError("a node answered with a sum that is not an integer")
     return amount
+
+
+def purpose_for(evictable: object, default: Purpose) -> int:
+    """Return the `Write.purpose` for a call's `evictable`, or raise `InvalidValue`."""
+    if evictable is None:
+        return default.value
+    if not isinstance(evictable, bool):
+        raise InvalidValue(f"evictable must be True, False or None, not {type_name(evictable)}")
+    return (Purpose.CACHE if evictable else Purpose.STATE).value
 
 
 def has_stamp(stamp: object) -> bytes:

@@ -33,6 +33,14 @@ def _event_letters(text: str) -> str:
     return text
 
 
+def _cache_databases(text: str) -> tuple[int, ...]:
+    known = {str(number): number for number in range(DATABASES.start)}
+    words = known if text == "all" else [word.strip() for word in text.split(",")]
+    if not known.keys() >= set(words):
+        raise ValueError("give databases of the cache port from 0 to 15, such as 1,2, or all")
+    return tuple(sorted({known[word] for word in words}))
+
+
 @attrs.frozen(kw_only=True, slots=False)
 class RedisOptions:
     """The ports for clients of Redis, and how these clients are served."""
@@ -48,6 +56,16 @@ class RedisOptions:
         unset="off",
     )
     """Requires the `redis` extra. Its databases 16 to 31 need `--data-dir` or `--memory-only`."""
+
+    resp_evict: tuple[int, ...] = option(
+        "resp-evict",
+        either({"none": ()}, _cache_databases),
+        "DATABASES",
+        "none",
+        "databases of the cache port in which every key may be evicted, such as 1,2 or all",
+    )
+    """This includes their locks and counters, as with `allkeys-lfu` in Redis, but not what other
+    clients write to database 0. Set it on all nodes; it also applies to existing keys."""
 
     resp_ordered: str | None = option(
         "resp-ordered",

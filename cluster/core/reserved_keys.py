@@ -23,9 +23,6 @@ from typing import Final
 PREFIX: Final = b"\xffordered:"
 """The prefix of all reserved keys. It is invalid UTF-8, so no text key can start with it."""
 
-ROOM_PREFIX: Final = PREFIX + b"room:"
-"""Leaders of release 0.10.0 write such a key to check whether its owners have memory left."""
-
 PAGE_MARK: Final = b":page:"
 """Follows the database number in the key of a page."""
 
@@ -53,6 +50,15 @@ EVENT_LETTERS: Final = "Ag$lshzxeKEtmdn"
 def register_key(database: int) -> bytes:
     """Return the key of a database's register. The owners of this key hold the database's rows."""
     return PREFIX + b"%d:head" % database
+
+
+def database_of(key: bytes) -> int | None:
+    """Return the database of the cache port that a key belongs to, or None for a script."""
+    found = OTHER_DATABASE.match(key)
+    if found is None:
+        return 0  # its keys have no prefix
+    digits = found[1]
+    return int(digits) if digits else None
 
 
 def any_reserved(keys: Sequence[bytes]) -> bool:

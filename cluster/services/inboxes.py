@@ -91,6 +91,7 @@ from cluster.services.messages.replicator import (
     Followed,
     GetDigests,
     GetEvictions,
+    GetLargestState,
     GetPurging,
     GetRecord,
     GetRecovery,
@@ -191,6 +192,7 @@ ToReplicator: TypeAlias = (
     | FindLargeKeys
     | GetDigests
     | GetEvictions
+    | GetLargestState
     | GetPurging
     | GetRecovery
     | GetReplicatorStatistics

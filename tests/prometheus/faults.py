@@ -47,6 +47,8 @@ HEALTHY = {
     "hints_oldest_age_seconds": "0",
     "repair_gap_seconds": "20",
     "evicted_total": "0+5",
+    "state_bytes": "490",
+    "state_limit_bytes": "1000",
     "records": "100000",
     **{f'connections{{kind="{kind}"}}': "20" for kind in ("client", "http", "peer")},
     **{f'connections_max{{kind="{kind}"}}': "256" for kind in ("client", "http", "peer")},
@@ -104,6 +106,7 @@ FAULTS = {
     "HyperCacheHintsStuck": ({"hints_oldest_age_seconds": "0+60"}, 30, ONE_NODE),
     "HyperCacheCopiesNotCompared": ({"repair_gap_seconds": "20+60"}, 25, ONE_NODE),
     "HyperCacheEvictions": ({"evicted_total": "0+1000"}, 45, CLUSTER),
+    "HyperCacheStateGrows": ({"state_bytes": "510"}, 7, ONE_NODE),
     "HyperCacheConnectionsFull": (
         {'connections{kind="client"}': "250"},
         7,

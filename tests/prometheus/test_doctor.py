@@ -51,6 +51,9 @@ SEEN = {
     "HyperCacheHintsStuck": counted({"hints_oldest_age_seconds": 1000}),
     "HyperCacheCopiesNotCompared": counted({"repair_gap_seconds": 700}),
     "HyperCacheEvictions": counted({"evicted_total": 36}, **FULL),
+    "HyperCacheStateGrows": seen_by(
+        "n1", protected_bytes=51, protected_bytes_max=100, largest_state=None
+    ),
     "HyperCacheConnectionsFull": counted(
         {
             "connections": {"labels": {"kind": "client"}, "value": 95},

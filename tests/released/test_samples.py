@@ -25,11 +25,10 @@ from chaos.simulated import cluster as simulation
 from cluster.client import blocking
 from cluster.client.caching import cached
 from cluster.client.django import Cache as DjangoCache
-from cluster.core.replicator.eviction.spared import group_of
 from cluster.core.reserved_keys import DATABASES
 from cluster.core.storage import record
 from cluster.core.storage.claims import is_claim
-from cluster.core.storage.protection import is_protected
+from cluster.core.storage.protection import is_state
 from cluster.errors import Contended
 from cluster.local import shared
 from cluster.services.journal.memory_files import MemoryFiles
@@ -208,9 +207,9 @@ async def assert_marks(cluster, sample):
         (stored,) = await bodies(cluster, key.encode(), part=bytes)
         async with cluster.client() as cache:
             found = await cache.get(key)
-        assert (key, found, is_protected(stored)) == (key, value, must_be_protected)
+        assert (key, found, is_state(stored)) == (key, value, must_be_protected)
     if sample.release >= (0, 10):
-        assert all(await bodies(cluster, b"counter", b"number", part=is_protected))
+        assert all(await bodies(cluster, b"counter", b"number", part=is_state))
 
 
 async def keys_in(cluster):
@@ -232,8 +231,8 @@ async def assert_locks_and_claims(cluster, sample):
     held, mutex, django, claim = await bodies(
         cluster, HELD_LOCK.encode(), b"mutex", DJANGO_LOCK.encode(), b"claimed", part=bytes
     )
-    assert is_protected(held)  # which protects it from eviction
-    assert group_of(mutex).is_register  # it has a long TTL, so it is evicted last
+    assert is_state(held)  # which protects it from eviction
+    assert is_state(mutex)
     assert (django is not None and record.is_lease(django)) == (sample.release >= (0, 9))
     assert is_claim(claim, simulation.WALL_START_MS) == (sample.release >= (0, 4))
     async with cluster.client() as cache:

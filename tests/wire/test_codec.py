@@ -239,7 +239,7 @@ def decode_rows(rows, codec=CODECS["msgpack"]):
 def test_fields_at_the_end_are_ignored_and_defaults_filled_in():
     row = [TAGS[Write], 1, 2, 3000, [b"k"], [b"b"]]
     assert decode_rows([row]) == [Write(1, 2, 3.0, [b"k"], [b"b"], 0)]
-    later = [*row, 7, b"", b"", 0, "new", {"in": 2031}]
+    later = [*row, 7, b"", b"", 0, 0, "new", {"in": 2031}]
     assert decode_rows([later]) == [Write(1, 2, 3.0, [b"k"], [b"b"], 7)]
     assert decode_rows([[TAGS[Refused], 1, 3, "busy"]]) == [
         Refused(1, FailureCode.OVERLOADED, "busy", 0)

@@ -18,6 +18,7 @@ from cluster.cli.terminal.quoting import quoted_key
 from cluster.config.redis_ports import PortKind
 from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.core.reserved_keys import DATABASES as ORDERED
+from cluster.core.reserved_keys import database_of
 from cluster.core.storage.integers import count_of_body
 from cluster.core.types import KEY_BYTES_MAX, WALL_MS_MAX
 from cluster.errors import ConfigError, Forbidden, Unauthorized, Unavailable
@@ -26,7 +27,7 @@ from cluster.redis.core.commands.cell import MEMBERS_MAX
 from cluster.redis.core.commands.expiry import NEVER
 from cluster.redis.core.ordered.commands.layout import LONG_KEY_BYTES_MAX
 from cluster.redis.core.ordered.pieces import KeyPiece
-from cluster.redis.port.keyspace import database_of, prefix_of
+from cluster.redis.port.keyspace import prefix_of
 
 _SIZE_COMMANDS: Final = {
     b"string": b"STRLEN",

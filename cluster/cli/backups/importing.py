@@ -28,11 +28,11 @@ from cluster.client.control.key_listing import Control
 from cluster.client.drivers.base import Driver
 from cluster.client.machine.operation import AtomicOperation, BatchOperation, WriteOperation
 from cluster.core.journal.frames import Damage
-from cluster.core.messages.operations import CACHED, RESTORED, RESTORED_OVER, UNDECLARED, AtomicKind
+from cluster.core.messages.operations import CACHED, RESTORED, RESTORED_OVER, AtomicKind
 from cluster.core.reserved_keys import SCRIPT_KEY
 from cluster.core.storage import record as rec
-from cluster.core.storage.clock import STAMP_BYTES, ballot, is_ballot, protected_stamp
-from cluster.core.storage.protection import Purpose, is_protected, purpose_of
+from cluster.core.storage.clock import STAMP_BYTES, Mark, ballot, is_ballot, marked_stamp
+from cluster.core.storage.protection import is_state
 from cluster.core.types import VALUE_BYTES_MAX, Level
 from cluster.errors import (
     ClusterError,
@@ -54,17 +54,11 @@ NAMED_MAX: Final = 20
 OF_ONE_KEY: Final = (InvalidKey, InvalidValue, LevelConflict, WrongValue)
 """Errors that say nothing about the other keys, as does `ValueTooLarge`."""
 
-_CONDITIONS: Final = {
-    Purpose.CACHED: CACHED,
-    Purpose.UNDECLARED: UNDECLARED,
-    Purpose.PROTECTED: RESTORED,
-}
-
 
 def record_of(body: bytes, expiry_ms: int, *, protect: bool = False) -> bytes:
     """Return a record to import; its stamp only carries the mark, as each write gets a new one."""
     return rec.make(
-        protected_stamp(ballot(1, 0)) if protect else bytes(STAMP_BYTES), body, expiry_ms
+        marked_stamp(ballot(1, 0), Mark.STATE) if protect else bytes(STAMP_BYTES), body, expiry_ms
     )
 
 
@@ -276,7 +270,7 @@ class Importer:
         groups: dict[tuple[int, Level], list[bytes]] = defaultdict(list)
         sample_left = self._recent_deletes.sample_left if self._skip_existing else 0
         for key, record in islice(self._records.items(), sample_left or None):
-            is_atomic = is_ballot(record) if self._skip_existing else is_protected(record)
+            is_atomic = is_ballot(record) if self._skip_existing else is_state(record)
             level = Level.LINEARIZABLE if is_atomic else Level.QUORUM
             groups[rec.expiry_of(record), level].append(key)
         errors: list[ClusterError] = []
@@ -303,7 +297,7 @@ class Importer:
         ttl_ms = rec.FIXED_EXPIRY + expiry_ms if expiry_ms else 0
         operation: BatchOperation = WriteOperation(level, deadline, keys, bodies, ttl_ms)
         if self._skip_existing:
-            conditions = [_CONDITIONS[purpose_of(self._records[key])] for key in keys]
+            conditions = [RESTORED if is_state(self._records[key]) else CACHED for key in keys]
         else:
             conditions = [RESTORED_OVER] * len(keys)
         if self._skip_existing or level is Level.LINEARIZABLE:

@@ -33,7 +33,7 @@ from cluster.core.journal.frames import Stored
 from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.core.reserved_keys import DATABASES
 from cluster.core.storage import record as rec
-from cluster.core.storage.protection import is_protected
+from cluster.core.storage.protection import is_state
 from cluster.core.types import WALL_MS_MAX, CoreError, check_key
 from cluster.errors import InvalidValue
 from cluster.management.exports.export_file import PART_BYTES, ExportPart
@@ -117,7 +117,7 @@ def line_of(key: bytes, record: bytes) -> bytes:
     expiry_ms = rec.expiry_of(record)
     body = rec.body_of(record)
     more = {"expires_at": expiry_ms / 1000} if expiry_ms else {}
-    if is_protected(record):
+    if is_state(record):
         more["protected"] = True
     encoding = body[0]
     if encoding in {rec.STR, rec.MSGPACK}:

@@ -7,9 +7,10 @@ from cluster.cli.backups.ordered_keys import may_have, ordered_parts
 from cluster.cli.backups.retrying import Retry
 from cluster.client.control.key_listing import Control, KeyListing
 from cluster.client.control.owner_poll import OwnerPoll
+from cluster.core.reserved_keys import database_of
 from cluster.core.storage.record import has_value, is_client_lease
 from cluster.gateway.own_client import ClientStore
-from cluster.redis.port.keyspace import database_of, prefix_of
+from cluster.redis.port.keyspace import prefix_of
 
 
 async def has_keys(

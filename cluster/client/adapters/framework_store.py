@@ -32,7 +32,7 @@ from cluster.client.methods.loading.misses import Miss, begin_miss
 from cluster.client.methods.retry_pauses import PASSING
 from cluster.client.values import Duration, seconds_of
 from cluster.core.messages.operations import AtomicKind
-from cluster.core.storage.protection import is_protected
+from cluster.core.storage.protection import is_state
 from cluster.core.storage.record import FIXED_LEASE_PREFIX, has_value, stamp_of, value_of
 from cluster.core.types import MS_PER_S
 from cluster.errors import (
@@ -379,7 +379,7 @@ class FrameworkStore:
             stamp, driver = Stamp(stamp_of(record)), self.client._driver  # noqa: SLF001 - as above
             # The nodes' time is from their last answer, so a delay errs towards keeping state.
             failed_s = cluster_time_s(driver) - (driver.now() - at)
-            if not is_protected(record) or stamp.wall_ms / MS_PER_S <= failed_s + APART_S:
+            if not is_state(record) or stamp.wall_ms / MS_PER_S <= failed_s + APART_S:
                 self.client.delete(key, expected=stamp, timeout=self.left_s)
         self._forget([key], at)
 

@@ -219,6 +219,7 @@ class WriteOperation(BatchOperation):
 
     bodies: list[bytes]
     ttl_ms: int = NO_TTL
+    purpose: int = 0
 
     def request(self, request_id: int, indices: Sequence[int] | None) -> Write:
         """Make a `Write`."""
@@ -234,6 +235,7 @@ class WriteOperation(BatchOperation):
             self.ttl_ms,
             self.trace,
             self._tried_of(indices) if self.tried else NO_STAMP,
+            purpose=self.purpose,
         )
 
 
@@ -287,6 +289,7 @@ class AtomicOperation(BatchOperation):
     bodies: list[bytes] = attrs.field(factory=list)
     conditions: list[bytes] = attrs.field(factory=list)
     ttl_ms: int = NO_TTL
+    purpose: int = 0
 
     def request(self, request_id: int, indices: Sequence[int] | None) -> Atomic:
         """Make an `Atomic`."""
@@ -297,7 +300,7 @@ class AtomicOperation(BatchOperation):
             conditions = conditions and rows(conditions, indices)
         return Atomic(
             request_id, self.level, self.deadline, keys, self.kind, bodies, conditions, self.ttl_ms,
-            self.trace,
+            self.trace, purpose=self.purpose,
         )  # fmt: skip
 
 

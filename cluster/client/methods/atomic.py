@@ -1,7 +1,7 @@
 """Methods that read and write a key in one atomic step: add, replace, incr, update, pop.
 
 All of these run at level LINEARIZABLE: a concurrent operation on the key takes effect before or
-after the whole step, never in between.
+after the whole step, never in between. By default they write state, which is never evicted.
 """
 
 import inspect
@@ -27,16 +27,12 @@ from cluster.client.values import (
     chosen_ttl,
     has_stamp,
     pairs_of_batch,
+    purpose_for,
     ttl_to_ms,
 )
 from cluster.core.messages.operations import CACHED, PROTECTED, AtomicKind
-from cluster.core.storage.record import (
-    ENCODING_BYTES,
-    SHORT_BYTES_MAX,
-    body_of,
-    has_value,
-    stamp_of,
-)
+from cluster.core.storage.protection import Purpose
+from cluster.core.storage.record import body_of, has_value, stamp_of
 from cluster.errors import ClusterError, Contended, InvalidKey, InvalidValue
 
 
@@ -60,8 +56,7 @@ class AtomicCache(DataCache):
             value: `bytes`, `str`, or anything that msgpack or the serializer can encode.
             ttl: seconds until the value expires, or None for no expiry.
             timeout: seconds to wait for the nodes.
-            evictable: True for cached data, and False for a lock or other state that must never be
-                evicted. By default, only values over 128 bytes are evictable.
+            evictable: True stores cache. By default the key is state, which is never evicted.
 
         Raises:
             InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
@@ -70,9 +65,9 @@ class AtomicCache(DataCache):
         """
         ttl = chosen_ttl(ttl, has_timeout=timeout is not None)
         body = self._encode_value(value)
-        purpose = _declaration(body, evictable)
+        condition = _declaration(purpose_for(evictable, Purpose.STATE))
         stamp, _ = await self._decide(
-            key, AtomicKind.ADD, body=body, condition=purpose, ttl=ttl, timeout=timeout
+            key, AtomicKind.ADD, body=body, condition=condition, ttl=ttl, timeout=timeout
         )
         return Stamp(stamp) if stamp else None
 
@@ -87,6 +82,7 @@ class AtomicCache(DataCache):
         expected_value: Any = OMITTED,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
         keep_ttl: bool | None = None,
+        evictable: bool | None = None,
     ) -> Stamp | None:
         """Store a value if the key exists and still has the expected stamp or value.
 
@@ -101,6 +97,7 @@ class AtomicCache(DataCache):
                 replaced.
             timeout: seconds to wait for the nodes.
             keep_ttl: True keeps the expiry in a call that has a `timeout`.
+            evictable: as for `add`.
 
         Returns:
             The new stamp, or None if the key is absent or does not match.
@@ -119,9 +116,11 @@ class AtomicCache(DataCache):
             raise InvalidValue("replace: give ttl or keep_ttl=True, not both")
         kind, ttl = _overwrite(ttl, keep_ttl, timeout)
         body = self._encode_value(value)
+        purpose = purpose_for(evictable, Purpose.STATE)
         attempt = partial(
-            self._decide, key, kind, body=body, ttl=ttl, timeout=timeout, name="replace"
-        )
+            self._decide, key, kind, body=body, ttl=ttl, timeout=timeout, name="replace",
+            purpose=purpose,
+        )  # fmt: skip
         stamp, found = await attempt(condition=condition)
         if not stamp and type(expected_value) is int and has_value(found):
             held = body_of(found)  # `incr` stores its sum without the serializer
@@ -138,6 +137,7 @@ class AtomicCache(DataCache):
         ttl: Duration | None = OMITTED,
         *,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
+        evictable: bool | None = None,
     ) -> int:
         """Atomically increment an integer and return the result.
 
@@ -149,6 +149,7 @@ class AtomicCache(DataCache):
             amount: a signed 64-bit integer.
             ttl: seconds until a new key expires, if given. An existing key keeps its expiry.
             timeout: seconds to wait for the nodes.
+            evictable: as for `add`.
 
         Raises:
             InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
@@ -157,8 +158,9 @@ class AtomicCache(DataCache):
                 overflows 64 bits.
         """
         body, ttl = body_of_amount(amount), chosen_ttl(ttl, has_timeout=timeout is not None)
+        purpose = purpose_for(evictable, Purpose.STATE)
         _, record = await self._decide(
-            key, AtomicKind.INCREMENT, body=body, ttl=ttl, timeout=timeout
+            key, AtomicKind.INCREMENT, body=body, ttl=ttl, timeout=timeout, purpose=purpose
         )
         return self._sum(record)
 
@@ -170,12 +172,15 @@ class AtomicCache(DataCache):
         ttl: Duration | None = OMITTED,
         *,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
+        evictable: bool | None = None,
     ) -> int:
         """Atomically decrement an integer and return the result, which may be negative.
 
         This is `incr` with the opposite amount, and has the same arguments and errors.
         """
-        return await self.incr(key, -check_amount(amount), ttl, timeout=timeout)
+        return await self.incr(
+            key, -check_amount(amount), ttl, timeout=timeout, evictable=evictable
+        )
 
     @must_be_awaited
     async def update[T](
@@ -186,6 +191,7 @@ class AtomicCache(DataCache):
         *,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
         keep_ttl: bool | None = None,
+        evictable: bool | None = None,
     ) -> T:
         """Atomically apply a function to a key's value, and return the new value.
 
@@ -200,6 +206,7 @@ class AtomicCache(DataCache):
             timeout: seconds to keep retrying, and the timeout for each request.
             keep_ttl: True keeps an existing key's expiry even with `ttl`, which then applies only
                 to a new key.
+            evictable: as for `add`.
 
         Raises:
             Contended: other clients changed the key during every attempt. Nothing was written.
@@ -209,6 +216,8 @@ class AtomicCache(DataCache):
         """
         waiting = Waiting(self._driver, self._timeout_s if timeout is None else timeout)
         kind_if_present, ttl = _overwrite(ttl, keep_ttl, timeout)
+        purpose = purpose_for(evictable, Purpose.STATE)
+        decide = partial(self._decide, key, ttl=ttl, timeout=timeout, purpose=purpose)
         with one_call(self._driver, "update"):
             while True:
                 record = await self._read_record(key, Consistency.LINEARIZABLE, timeout, "update")
@@ -218,17 +227,13 @@ class AtomicCache(DataCache):
                     condition = has_stamp(stamp_of(record))
                 else:
                     old = None
-                    kind, condition = AtomicKind.ADD, b""
+                    kind, condition = AtomicKind.ADD, _declaration(purpose)
                 with FreshReads():
                     value = function(old)
                 if inspect.iscoroutine(value):
                     value.close()
                     raise InvalidValue("update: its function is async: pass a synchronous function")
-                body = self._encode_value(value)
-                condition = condition or _declaration(body, None)
-                stamp, _ = await self._decide(
-                    key, kind, body=body, condition=condition, ttl=ttl, timeout=timeout
-                )
+                stamp, _ = await decide(kind, body=self._encode_value(value), condition=condition)
                 if stamp:
                     return value
                 await waiting.pause(_contended("update"))
@@ -286,9 +291,9 @@ class AtomicCache(DataCache):
         """
         keys = self._distinct(pairs_of_batch("add_many", items))
         bodies = self._values.encode_all(items.values())
-        purposes = [_declaration(body, evictable) for body in bodies]
+        purpose = purpose_for(evictable, Purpose.STATE)
         done, errors = await self._decide_many(
-            items, keys, AtomicKind.ADD, bodies, purposes, ttl, timeout
+            items, keys, AtomicKind.ADD, bodies, purpose, ttl, timeout
         )
         added = {key: Stamp(stamp) for key, (stamp, _) in done.items() if stamp}
         return all_or_raise("add_many", added, errors, len(keys))
@@ -299,6 +304,7 @@ class AtomicCache(DataCache):
         ttl: Duration | None = OMITTED,
         *,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
+        evictable: bool | None = None,
     ) -> dict[K, int]:
         """Increment several integers, each in its own atomic step, and return the results.
 
@@ -309,8 +315,9 @@ class AtomicCache(DataCache):
         """
         keys = self._distinct(pairs_of_batch("incr_many", amounts))
         bodies = [body_of_amount(amount) for amount in amounts.values()]
+        purpose = purpose_for(evictable, Purpose.STATE)
         done, errors = await self._decide_many(
-            amounts, keys, AtomicKind.INCREMENT, bodies, [], ttl, timeout
+            amounts, keys, AtomicKind.INCREMENT, bodies, purpose, ttl, timeout
         )
         sums = {key: self._sum(record) for key, (_, record) in done.items()}
         return all_or_raise("incr_many", sums, errors, len(keys))
@@ -321,14 +328,17 @@ class AtomicCache(DataCache):
         keys: list[bytes],
         kind: AtomicKind,
         bodies: list[bytes],
-        conditions: list[bytes],
+        purpose: int,
         ttl: Duration | None,
         timeout_s: Duration | None,
     ) -> tuple[dict[K, tuple[bytes, bytes | None]], dict[K, ClusterError]]:
         """Run an atomic operation on each key, and return the outcomes and errors by key."""
         level, deadline = self._level_and_deadline(Consistency.LINEARIZABLE, timeout_s)
         ttl_ms = ttl_to_ms(chosen_ttl(ttl, has_timeout=timeout_s is not None))
-        operation = AtomicOperation(level, deadline, keys, kind, bodies, conditions, ttl_ms)
+        conditions = [_declaration(purpose)] * len(keys) if kind is AtomicKind.ADD else []
+        operation = AtomicOperation(
+            level, deadline, keys, kind, bodies, conditions, ttl_ms, purpose
+        )
         outcomes = dict(
             zip(items, await self._run_unique(keys, operation, f"{kind.verb}_many"), strict=True)
         )
@@ -347,11 +357,9 @@ class AtomicCache(DataCache):
         return encoded
 
 
-def _declaration(body: bytes, evictable: bool | None) -> bytes:
+def _declaration(purpose: int) -> bytes:
     """Return the condition of an `add`, which declares whether its value may be evicted."""
-    if evictable is None:
-        evictable = len(body) - ENCODING_BYTES > SHORT_BYTES_MAX
-    return CACHED if evictable else PROTECTED
+    return CACHED if purpose == Purpose.CACHE else PROTECTED
 
 
 def _overwrite(

@@ -33,8 +33,10 @@ from cluster.client.values import (
     chosen_ttl,
     encode_key,
     encode_prefix,
+    purpose_for,
     seconds_of,
 )
+from cluster.core.storage.protection import Purpose
 from cluster.core.storage.record import LOCK_SUFFIX
 from cluster.core.types import KEY_BYTES_MAX
 from cluster.errors import ClusterError
@@ -144,6 +146,7 @@ class Cache(AtomicCache):
         *,
         timeout: Duration | None = None,  # noqa: ASYNC109 - part of the interface
         strict: bool = False,
+        evictable: bool | None = None,
     ) -> T:
         """Return a key's value, or call `loader` and store its result if the key is missing.
 
@@ -160,6 +163,7 @@ class Cache(AtomicCache):
                 gets the old value. Use the same `stale` for all callers of a key.
             timeout: seconds to wait for another caller's load (default: 30).
             strict: whether to raise cluster errors instead of falling back to the loader.
+            evictable: as for `set`.
 
         Raises:
             Contended: other callers were still loading the value at the timeout.
@@ -168,7 +172,8 @@ class Cache(AtomicCache):
         """
         ttl = chosen_ttl(ttl, has_timeout=timeout is not None)
         wait_s = WAIT_S if timeout is None else check_timeout(timeout)
-        wanted = Loading(key, loader, ttl, stale, strict, wait_s)
+        purpose = purpose_for(evictable, Purpose.UNCHANGED)
+        wanted = Loading(key, loader, ttl, stale, strict, wait_s, purpose=purpose)
         value: T = await self._loads.get(wanted)
         return value
 

@@ -186,6 +186,7 @@ class Calls:
         timeout: Duration | None = None,  # noqa: ASYNC109 - as in the methods of a cache
         is_retry: bool = False,
         name: str = "",
+        purpose: int = 0,
     ) -> tuple[bytes, bytes | None]:
         """Run one atomic operation on one key. An absolute `expiry_ms` overrides `ttl`.
 
@@ -199,8 +200,9 @@ class Calls:
         bodies = [body] if body else []
         conditions = [condition] if condition else []
         ttl_ms = FIXED_EXPIRY + expiry_ms if expiry_ms else ttl_to_ms(ttl)
+        keys = [encode_key(key, self._prefix)]
         operation = AtomicOperation(
-            level, deadline, [encode_key(key, self._prefix)], kind, bodies, conditions, ttl_ms
+            level, deadline, keys, kind, bodies, conditions, ttl_ms, purpose
         )
         operation.is_retry = is_retry
         await self._runner.run(operation, name or _VERBS[kind])

@@ -34,9 +34,11 @@ from cluster.client.values import (
     has_stamp,
     keys_of_batch,
     pairs_of_batch,
+    purpose_for,
     ttl_to_ms,
 )
 from cluster.core.messages.operations import AtomicKind
+from cluster.core.storage.protection import Purpose
 from cluster.core.storage.record import ENCODING_MASK, FLAGS_AT, has_value, stamp_of
 from cluster.errors import ClusterError, InvalidValue
 
@@ -65,6 +67,17 @@ class _DeleteStamps[K](dict[K, Stamp]):
     """The result of `delete_many`."""
 
     __bool__ = _has_no_truth_value
+
+
+def _declare(
+    write: WriteOperation, evictable: bool | None, consistency: ConsistencyOrName | None
+) -> None:
+    """Set the purpose of a write. Only a register can be state, so that needs LINEARIZABLE."""
+    write.purpose = purpose_for(evictable, Purpose.UNCHANGED)
+    if write.purpose == Purpose.STATE:
+        if consistency is not None and write.level is not Consistency.LINEARIZABLE:
+            raise InvalidValue("evictable=False is always LINEARIZABLE: omit consistency")
+        write.level = Consistency.LINEARIZABLE
 
 
 class DataCache(Calls):
@@ -184,6 +197,7 @@ class DataCache(Calls):
         *,
         consistency: ConsistencyOrName | None = None,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
+        evictable: bool | None = None,
     ) -> Stamp:
         """Store a value, and return its stamp.
 
@@ -193,6 +207,8 @@ class DataCache(Calls):
             ttl: seconds until the value expires, or None for no expiry.
             consistency: how many replicas to wait for. Defaults to the client's level.
             timeout: seconds to wait for the nodes.
+            evictable: True stores cache. False stores state, which is never evicted, at level
+                LINEARIZABLE. By default a new key is cache, and state remains state.
 
         Raises:
             InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
@@ -203,6 +219,8 @@ class DataCache(Calls):
         body = self._encode_value(value)
         level, deadline = self._level_and_deadline(consistency, timeout)
         operation = WriteOperation(level, deadline, [encode_key(key, self._prefix)], [body], ttl_ms)
+        if evictable is not None:
+            _declare(operation, evictable, consistency)
         await self._runner.run(operation, "set")
         return Stamp(single(operation.outcomes))
 
@@ -405,8 +423,9 @@ class DataCache(Calls):
         *,
         consistency: ConsistencyOrName | None = None,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
+        evictable: bool | None = None,
     ) -> dict[K, Stamp]:
-        """Store several values independently, in no particular order, and return their stamps.
+        """Store several values as `set` does, in no particular order, and return their stamps.
 
         A `str` and its UTF-8 bytes are the same key. If both are given, the last one is written and
         both receive its stamp.
@@ -423,6 +442,7 @@ class DataCache(Calls):
         bodies = self._values.encode_all(unique.values())
         level, deadline = self._level_and_deadline(consistency, timeout)
         operation = WriteOperation(level, deadline, list(unique), bodies, ttl_ms)
+        _declare(operation, evictable, consistency)
         outcomes = await self._run_unique(encoded, operation, "set_many")
         return stamps_of("set_many", keys, outcomes)
 

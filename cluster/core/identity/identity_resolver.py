@@ -142,6 +142,14 @@ class IdentityResolver:
         """Return whether anonymous requests are accepted."""
         return self.rules is None or self.rules.anonymous is not None
 
+    def shows_all_keys(self) -> bool:
+        """Return whether no identity can be limited to some keys."""
+        if (rules := self.rules) is None:
+            return True
+        tokens = (each.identity for each in rules.tokens.values())
+        identities = (*tokens, *rules.certificates.values(), rules.anonymous)
+        return rules.verifier is None and not any(x and x.key_prefixes for x in identities)
+
     def leniency(self) -> Sequence[str]:
         """Return a warning for each kind of access that permissive mode still allows."""
         rules = self.rules

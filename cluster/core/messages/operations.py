@@ -135,13 +135,11 @@ encoding."""
 CACHED: Final = bytes(17)
 """The value may be evicted."""
 RESTORED: Final = bytes(16) + b"\1"
-"""The value is an imported counter or lock."""
+"""The value is imported state, which may take more memory than other state."""
 PROTECTED: Final = bytes(16) + b"\2"
-"""The value is a counter or lock. Nodes of release 0.10.0 treat this as no condition."""
+"""The value is state."""
 RESTORED_OVER: Final = bytes(16) + b"\3"
-"""Like `RESTORED`, but an existing value is replaced. Nodes of release 0.10.0 keep it."""
-UNDECLARED: Final = b""
-"""The value is treated like that of a Redis client's `SET NX`."""
+"""Like `RESTORED`, but an existing value is replaced."""
 
 
 class Origin(enum.IntEnum):
@@ -208,6 +206,8 @@ class Write:
     wall_deadline_ms: int = 0
     """The client's estimate of the deadline on the receiver's wall clock; 0 if unknown. It is set
     when the request is sent."""
+    purpose: int = 0
+    """A `protection.Purpose`, or 0 to keep that of each key. State needs level LINEARIZABLE."""
 
 
 @attrs.define
@@ -307,6 +307,9 @@ class Atomic:
     """The request's span; empty if the request is not traced."""
     wall_deadline_ms: int = 0
     """See `Write`."""
+    purpose: int = 0
+    """The `protection.Purpose` of the new values. If it is 0, INCREMENT writes state, the condition
+    of an ADD or the calls of a COMMAND decide, and other kinds keep each key's purpose."""
 
 
 @attrs.frozen

@@ -17,6 +17,7 @@ Callers pass in the wall clock time. The clock knows nothing about boots, but `s
 id to a reading so that stamps from different nodes are distinct.
 """
 
+import enum
 import hashlib
 import struct
 from collections.abc import Collection
@@ -59,14 +60,26 @@ _CLIENTS_CACHED: Final = 4096
 
 # The top three bits of a stamp's boot half encode its kind.
 _FINAL: Final = 0b001
-_LOCK: Final = 0b100
-_CACHED: Final = 0b101
 _KIND_SHIFT: Final = 61
 _KIND_SHIFT_IN_BYTE: Final = _KIND_SHIFT % BITS_PER_BYTE
 _FINAL_BIT: Final = _FINAL << _KIND_SHIFT
-# Release 0.10.0 wrote `_LOCK` without the next bit, also for values that nobody had declared.
-_PROTECTED: Final = 0b1001
-_PROTECTED_SHIFT: Final = 60
+_MARK_SHIFT: Final = 59
+_MARK_SHIFT_IN_BYTE: Final = _MARK_SHIFT % BITS_PER_BYTE
+
+
+class Mark(enum.IntEnum):
+    """The top five bits of the boot half in the stamp of a register's value; see `protection`."""
+
+    NONE = 0
+    EARLIER_LOCK = 0b10000
+    """Only release 0.10.0 wrote this."""
+    STATE = 0b10010
+    REDIS_STATE = 0b10011
+    """Release 0.11.0 reads only four bits, and so treats this as `STATE`."""
+    CACHE = 0b10100
+
+
+_MARKS: Final = {mark.value: mark for mark in Mark}
 
 
 @attrs.frozen
@@ -206,46 +219,26 @@ def ballot(hlc: int, boot: BootId) -> Stamp:
     return _STAMP.pack(hlc | _BALLOT_BIT, boot)
 
 
-def protected_stamp(step: bytes) -> Stamp:
-    """Return the value stamp for a lock or counter written by the register step `step`.
+def marked_stamp(step: bytes, mark: Mark) -> Stamp:
+    """Return the stamp, with a mark, for the value that the register step `step` writes.
 
-    Its boot half starts with the bits 1001. Its reading is one below the step's, so it is below the
-    ballot, as a KEPT value's stamp must be, and above the stamps of earlier steps.
+    Its reading is one below the step's, so it is below the ballot, as a KEPT value's stamp must be,
+    and above the stamps of earlier steps.
     """
-    return _noted(step, _PROTECTED << _PROTECTED_SHIFT)
-
-
-def cached_stamp(step: bytes) -> Stamp:
-    """Like `protected_stamp`, but with the bits 101, for a value that is declared as cached."""
-    return _noted(step, _CACHED << _KIND_SHIFT)
-
-
-def _noted(step: bytes, bits: int) -> Stamp:
-    """Return the stamp one reading before `step`, with these bits set in its boot half."""
     reading, boot = _STAMP.unpack_from(step)
-    return _STAMP.pack(reading - 1, boot | bits)
+    return _STAMP.pack(reading - 1, boot | mark << _MARK_SHIFT)
+
+
+def mark_of(stamp: Stamp) -> Mark:
+    """Return the mark that `marked_stamp` gave a stamp, if any."""
+    return _MARKS.get(stamp[READING_BYTES] >> _MARK_SHIFT_IN_BYTE, Mark.NONE)
 
 
 def step_stamp(stamp: Stamp) -> Stamp:
-    """Undo `protected_stamp` or `cached_stamp`. Any other stamp is returned unchanged."""
-    if not (is_lock_stamp(stamp) or is_cached_stamp(stamp)):
+    """Undo `marked_stamp`. Any other stamp is returned unchanged."""
+    if not mark_of(stamp):
         return stamp
     return _STAMP.pack(_STAMP.unpack(stamp)[0] + 1, boot_of(stamp))
-
-
-def is_protected_stamp(stamp: Stamp) -> bool:
-    """Whether a stamp comes from `protected_stamp`."""
-    return stamp[READING_BYTES] >> _PROTECTED_SHIFT % BITS_PER_BYTE == _PROTECTED
-
-
-def is_lock_stamp(stamp: Stamp) -> bool:
-    """Whether a stamp comes from `protected_stamp`, or has the lock mark of an earlier release."""
-    return stamp[READING_BYTES] >> _KIND_SHIFT_IN_BYTE == _LOCK
-
-
-def is_cached_stamp(stamp: Stamp) -> bool:
-    """Whether a stamp comes from `cached_stamp`."""
-    return stamp[READING_BYTES] >> _KIND_SHIFT_IN_BYTE == _CACHED
 
 
 def above(stamp: bytes, by: int = 1) -> Stamp:
@@ -330,7 +323,6 @@ def highest_reading(stamps: Collection[bytes]) -> int:
 def boot_of(stamp: Stamp) -> BootId:
     """Return the boot id of a stamp or record."""
     boot = int.from_bytes(stamp[READING_BYTES:STAMP_BYTES], "big")
-    if boot >> _PROTECTED_SHIFT == _PROTECTED:
-        return boot % (1 << _PROTECTED_SHIFT)
-    kind, without_kind = divmod(boot, 1 << _KIND_SHIFT)
-    return without_kind if kind in (_FINAL, _LOCK, _CACHED) else boot
+    if boot >> _KIND_SHIFT == _FINAL:
+        return boot - _FINAL_BIT
+    return boot % (1 << _MARK_SHIFT) if boot >> _MARK_SHIFT in _MARKS else boot

@@ -9,13 +9,16 @@ import msgpack
 from cluster.core.storage.record import ENCODING_BYTES, ENCODING_MASK, FLAGS_AT, MSGPACK, VALUE_AT
 
 _HEADER_BYTES_MAX: Final = 5
-_MAP_OF_BYTES: Final = re.compile(rb"(?:[\x81-\x8f]|\xde..|\xdf....)[\xc4-\xc6]", re.DOTALL)
+_COLLECTION_OF_BYTES: Final = re.compile(
+    rb"(?:[\x81-\x8f\x91-\x9f]|[\xdc\xde]..|[\xdd\xdf]....)[\xc4-\xc6]", re.DOTALL
+)
 
 
-def has_named_members(record: bytes) -> bool:
-    """Whether a record holds a dict with `bytes` keys, as a Redis hash or sorted set does."""
+def is_redis_collection(record: bytes) -> bool:
+    """Whether a record holds a list or dict that begins with `bytes`, as Redis collections do."""
     flags = record[FLAGS_AT]
-    return flags & ENCODING_MASK == MSGPACK and bool(_MAP_OF_BYTES.match(record, VALUE_AT[flags]))
+    is_packed = flags & ENCODING_MASK == MSGPACK
+    return is_packed and bool(_COLLECTION_OF_BYTES.match(record, VALUE_AT[flags]))
 
 
 def member_count(body: bytes) -> int | None:

@@ -1,123 +1,111 @@
-"""Records in a value's stamp what its writer declared it to be, which decides about its eviction.
+"""Records whether a value is cache or state, which decides whether it may be evicted.
 
-Invariant: **a protected value is never evicted.** A value is protected if it was incremented, or if
-its writer declared it to be a lock. It stays so until it expires, is deleted, or gets a long value.
+Invariant: **state is never evicted.** The call that writes a key decides, and the value never does.
+A conditional or modifying call writes state. A plain write or a new expiry keeps the purpose that
+the key has, and a new key is cache. The caller can override this by declaring a `Purpose`.
 
-Example: `incr("visits")` and `add("job", "worker 1")` write protected records, and so does a later
-`expire` or `set("visits", 0)`. A session or a loaded value is declared as cached data.
+Example: `SET job processing NX` writes state, and the key is still state after `SET job RESULT`.
+Once it is deleted or has expired, `SET job RESULT` writes cache.
 
-Redis clients cannot declare anything, and send `SET NX` for locks, sessions and cached results
-alike. Such a value is protected only if it is short and expires within a minute. Otherwise it is
-*undeclared*: never refused for lack of protected memory, but the evictor takes it last.
+Redis clients cannot declare a purpose, so the operator can declare their databases to be caches
+(`--resp-evict`). That is not stored with the values, and so also applies to existing keys.
 
-The mark is part of the value's own stamp (`clock.protected_stamp`, `clock.cached_stamp`), which the
-record carries in addition to its ballot (`record.KEPT`). All nodes therefore store it, forward it,
-and preserve it when they rewrite the register.
+The purpose is part of the value's own stamp (`clock.marked_stamp`), which the record carries in
+addition to its ballot (`record.KEPT`). All nodes therefore store it, forward it, and preserve it
+when they rewrite the register. A value that is not in a register is always cache.
 """
 
 import enum
 import re
+from collections.abc import Collection
 from typing import Final
 
-from cluster.core.reserved_keys import PREFIX
+from cluster.core.reserved_keys import PREFIX, database_of
 from cluster.core.storage import record as rec
-from cluster.core.storage.clock import (
-    STAMP_BYTES,
-    cached_stamp,
-    is_ballot,
-    is_cached_stamp,
-    is_lock_stamp,
-    is_protected_stamp,
-    protected_stamp,
-)
+from cluster.core.storage.clock import STAMP_BYTES, Mark, is_ballot, mark_of, marked_stamp
 from cluster.core.storage.integers import integer_of_body
-from cluster.core.storage.members import member_count
-from cluster.core.storage.record import SHORT_BYTES_MAX
-
-LOCK_MS: Final = 60_000
-"""An undeclared conditional write is a lock if its TTL is below this."""
+from cluster.core.storage.members import is_redis_collection, member_count
 
 DIGITS_MAX: Final = 64
 """The number of bytes by which increments may lengthen a value without adding data."""
 
+_SHORT_BYTES_MAX: Final = 128
 _DECIMAL: Final = re.compile(rb"-?[0-9]+(\.[0-9]+)?\s*")
 
 
-class Purpose(enum.Enum):
-    """What a value is for, as far as its writer has said."""
+class Purpose(enum.IntEnum):
+    """What a value is for, from the least to the best protected. The numbers are in requests."""
 
-    CACHED = enum.auto()
-    UNDECLARED = enum.auto()
-    PROTECTED = enum.auto()
-
-
-def is_short(record: bytes) -> bool:
-    """Whether a record has a value that is short enough for a lock."""
-    flags = record[rec.FLAGS_AT]
-    return bool(flags & rec.ENCODING_MASK) and len(record) - rec.VALUE_AT[flags] <= SHORT_BYTES_MAX
+    UNCHANGED = 0
+    """In a request: the caller declares nothing."""
+    CACHE = 1
+    REDIS_STATE = 2
+    """State that only Redis clients have written. It is cache if its database is declared so."""
+    STATE = 3
 
 
-def is_number(record: bytes) -> bool:
-    """Whether a record's value is a number that some client can increment."""
-    flags = record[rec.FLAGS_AT]
-    if flags & rec.ENCODING_MASK == rec.MSGPACK:
-        return is_short(record) and integer_of_body(rec.body_of(record)) is not None
-    return is_short(record) and _DECIMAL.fullmatch(record, rec.VALUE_AT[flags]) is not None
+_MARKS: Final = {
+    Purpose.CACHE: Mark.CACHE,
+    Purpose.REDIS_STATE: Mark.REDIS_STATE,
+    Purpose.STATE: Mark.STATE,
+}
+_PURPOSES: Final = {mark: purpose for purpose, mark in _MARKS.items()}
 
 
 def purpose_of(record: bytes) -> Purpose:
     """Return the purpose of a record's value. Its expiry is not checked."""
     stamp = rec.value_stamp_of(record)
-    if not is_ballot(stamp) or is_cached_stamp(stamp):
-        return Purpose.CACHED
-    if is_protected_stamp(stamp) or _is_protected_by_value(record, stamp):
-        return Purpose.PROTECTED
-    return Purpose.UNDECLARED if is_short(record) else Purpose.CACHED
+    if not is_ballot(stamp):
+        return Purpose.CACHE
+    mark = mark_of(stamp)
+    return _PURPOSES.get(mark) or _purpose_in_earlier_release(record, mark)
 
 
-def _is_protected_by_value(record: bytes, stamp: bytes) -> bool:
-    """Whether a register that an earlier release has stored is a counter or a lock.
+def _purpose_in_earlier_release(record: bytes, mark: Mark) -> Purpose:
+    """Return the purpose of a stored register whose writer has not recorded one.
 
-    Releases up to 0.9.0 marked no counters. Release 0.10.0 gave counters the same mark as short
-    `bytes` from `add` or `SET NX`, many of which are sessions.
+    Releases up to 0.9.0 marked nothing. Release 0.10.0 gave counters the same mark as the short
+    `bytes` of `SET NX`. Release 0.11.0 marked neither what Redis clients wrote nor long cache.
     """
-    if rec.is_lease(record):
+    flags = record[rec.FLAGS_AT]
+    encoding = flags & rec.ENCODING_MASK
+    if not encoding:
+        return Purpose.CACHE
+    is_short = len(record) - rec.VALUE_AT[flags] <= _SHORT_BYTES_MAX
+    if mark is Mark.EARLIER_LOCK:
+        is_native = encoding != rec.BYTES or not is_short or _is_number(record)
+    else:
+        is_native = encoding == rec.MSGPACK and _is_number(record)
+    if is_native or rec.is_lease(record):
+        return Purpose.STATE
+    return Purpose.REDIS_STATE if is_short or is_redis_collection(record) else Purpose.CACHE
+
+
+def inherited_purpose(held: bytes | None, wall_ms: int) -> Purpose:
+    """Return the purpose that a plain write gets if the key has this record."""
+    return purpose_of(held) if held is not None and rec.is_visible(held, wall_ms) else Purpose.CACHE
+
+
+def is_state(record: bytes) -> bool:
+    """Whether a record's value was written as state. Its expiry is not checked."""
+    return purpose_of(record) is not Purpose.CACHE
+
+
+def must_keep(cache_databases: Collection[int], key: bytes, record: bytes) -> bool:
+    """Whether a client's key is state that a node with this `--resp-evict` must not evict."""
+    purpose = purpose_of(record)
+    if purpose is Purpose.CACHE or key.startswith(PREFIX):
+        return False
+    if not cache_databases:
         return True
-    encoding = record[rec.FLAGS_AT] & rec.ENCODING_MASK
-    if is_lock_stamp(stamp):
-        return encoding != rec.BYTES or not is_short(record) or is_number(record)
-    return encoding == rec.MSGPACK and is_number(record)
-
-
-def is_protected(record: bytes) -> bool:
-    """Whether a record is a counter or a lock. Its expiry is not checked."""
-    return purpose_of(record) is Purpose.PROTECTED
-
-
-def must_keep(key: bytes, record: bytes) -> bool:
-    """Whether a client's key is a counter or lock that eviction must keep."""
-    return purpose_of(record) is Purpose.PROTECTED and not key.startswith(PREFIX)
-
-
-def purpose_of_conditional(after: bytes, wall_ms: int) -> Purpose:
-    """Return the purpose of an undeclared value that was written because its key was absent."""
-    is_lock = is_short(after) and 0 < rec.expiry_of(after) < wall_ms + LOCK_MS
-    return Purpose.PROTECTED if is_lock else Purpose.UNDECLARED
-
-
-def inherited_purpose(held: bytes, after: bytes) -> Purpose:
-    """Return the purpose of a value that replaces the unexpired value `held`."""
-    inherits = is_short(after) or rec.body_of(held) == rec.body_of(after)
-    return purpose_of(held) if inherits else Purpose.CACHED
+    database = database_of(key)
+    is_shared = database == 0 and purpose is Purpose.STATE  # other clients use database 0 too
+    return is_shared or database not in cache_databases
 
 
 def marked(record: bytes, purpose: Purpose) -> bytes:
-    """Return a step's new record, which must have a value, with the mark that it needs, if any."""
-    if purpose is Purpose.PROTECTED:
-        return protected_stamp(record) + record[STAMP_BYTES:]
-    if purpose is Purpose.CACHED and is_short(record):  # a long value is not mistaken for a lock
-        return cached_stamp(record) + record[STAMP_BYTES:]
-    return record
+    """Return a step's new record, which must have a value, with its purpose in the stamp."""
+    return marked_stamp(record, _MARKS[purpose]) + record[STAMP_BYTES:]
 
 
 def adds_data(held: bytes | None, after: bytes) -> bool:
@@ -125,6 +113,19 @@ def adds_data(held: bytes | None, after: bytes) -> bool:
     if not rec.has_value(held):
         return True
     growth = len(rec.value_of(after)) - len(rec.value_of(held))
-    if 0 < growth <= DIGITS_MAX and is_protected(after):
-        return member_count(rec.body_of(after)) != member_count(rec.body_of(held))
+    if 0 < growth <= DIGITS_MAX and is_state(after):
+        members = member_count(rec.body_of(after))
+        if members is None:
+            return not _is_number(after)
+        return members != member_count(rec.body_of(held))
     return growth > 0
+
+
+def _is_number(record: bytes) -> bool:
+    """Whether a record's value is a number that some client can increment."""
+    flags = record[rec.FLAGS_AT]
+    if len(record) - rec.VALUE_AT[flags] > _SHORT_BYTES_MAX:
+        return False
+    if flags & rec.ENCODING_MASK == rec.MSGPACK:
+        return integer_of_body(rec.body_of(record)) is not None
+    return _DECIMAL.fullmatch(record, rec.VALUE_AT[flags]) is not None

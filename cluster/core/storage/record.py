@@ -6,8 +6,8 @@
 The first 16 bytes are the stamp. From the top bit, the flags are TOMBSTONE, EXPIRES, KEPT, two bits
 that must be zero, and three encoding bits. KEPT is for LINEARIZABLE records (`acceptor`), which may
 have to be rewritten under a higher stamp while their value stays the same. Such a record also
-carries the value's original stamp, which is the one that clients see. A counter or lock has a
-separate value stamp from the start (`protection`).
+carries the value's original stamp, which is the one that clients see. A register's value has a
+separate stamp from the start, which records its purpose (`protection`).
 
 A tombstone is 17 bytes long, and has no encoding, expiry or value. An expired record may drop its
 value and become an expiry marker (encoding GONE, 25 bytes). It keeps its stamp and expiry, and
@@ -34,10 +34,11 @@ from typing import Final, TypeGuard
 
 from cluster.core.storage.clock import (
     STAMP_BYTES,
+    Mark,
     above,
     hlc_of,
     is_ballot,
-    is_cached_stamp,
+    mark_of,
     wall_ms_of,
 )
 from cluster.core.types import (
@@ -87,9 +88,6 @@ LONG_AGO_MS: Final = 1
 
 FIXED_EXPIRY: Final = 1 << 52
 """To set an absolute expiry, pass this plus that time as `ttl_ms`."""
-
-SHORT_BYTES_MAX: Final = 128
-"""The maximum length of a lock's value, unless its writer explicitly protects a longer one."""
 
 LOCK_SUFFIX: Final = b":lock"
 LOADING_SUFFIX: Final = b":load"
@@ -283,7 +281,7 @@ def is_lease(record: bytes) -> bool:
         return record.startswith(FIXED_LEASE_PREFIX, VALUE_AT[flags])
     value = value_of(record)
     has_owner = len(value) == _LEASE_DIGITS and not value.strip(_HEXADECIMAL)
-    return has_owner and not is_cached_stamp(value_stamp_of(record))
+    return has_owner and mark_of(value_stamp_of(record)) is not Mark.CACHE
 
 
 def is_client_lease(key: bytes, record: bytes) -> bool:

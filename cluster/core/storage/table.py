@@ -26,6 +26,7 @@ nothing about owners or quorums. It reports every change to its digests (`merkle
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from functools import partial
 from itertools import chain
 from types import MappingProxyType
 from typing import Any, Final
@@ -46,7 +47,6 @@ from cluster.core.storage.record import (
     EXPIRY_BYTES,
     FLAGS_AT,
     HEADER_BYTES,
-    KEPT,
     TOMBSTONE,
     ends_by_its_ballot,
     expiry_marker,
@@ -83,8 +83,7 @@ _EXPIRING_VALUE_FLAGS: Final = frozenset(
 """The flags of records that have both a value and an expiry."""
 
 _EXPIRES_OR_DELETED: Final = EXPIRES | TOMBSTONE
-_COUNTED: Final = _EXPIRES_OR_DELETED | KEPT
-"""Records with any of these flags go through `_count_in`. KEPT covers protected values."""
+"""Records with these flags go through `_count_in`. So do registers, which may be state."""
 
 _DROPPED: Final = -1
 """The pseudo-partition of records waiting to be freed. It indexes the last item of `_spared`."""
@@ -149,7 +148,7 @@ class TableStatistics:
         held_bytes: the memory that counts towards the limit, including `row_bytes`.
         row_bytes: the memory of the rows of ordered databases.
         marker_bytes: the total memory of tombstones, expiry markers and retired registers.
-        protected_bytes: the memory of counters and locks.
+        protected_bytes: the memory of state, which is never evicted.
     """
 
     records: int
@@ -188,6 +187,7 @@ class RecordTable:
         "_sweep_at",
         "_sweep_next",
         "aside_bytes",
+        "cache_databases",
         "changes",
         "deleted_registers",
         "digests",
@@ -197,6 +197,7 @@ class RecordTable:
         "gone_register_bytes",
         "gone_registers",
         "log",
+        "must_keep",
         "overwritten",
         "page_bytes",
         "protected_bytes",
@@ -210,7 +211,13 @@ class RecordTable:
         "unsaved",
     )
 
-    def __init__(self, partitions: int = VIRTUAL_NODES_DEFAULT) -> None:  # noqa: PLR0915 - one line for each slot
+    def __init__(  # noqa: PLR0915 - one line for each slot
+        self, partitions: int = VIRTUAL_NODES_DEFAULT, cache_databases: tuple[int, ...] = ()
+    ) -> None:
+        self.cache_databases: Final = cache_databases
+        """The Redis databases that `--resp-evict` declares to be caches."""
+        self.must_keep: Final = partial(must_keep, cache_databases)
+        """Takes a key and its record, and returns whether that is protected from eviction."""
         self._shift = partition_shift(partitions)
         self._partitions: list[dict[bytes, bytes]] = [{} for _ in range(partitions)]
         self._spare_dicts: list[dict[bytes, bytes]] = [{} for _ in range(partitions)]
@@ -243,7 +250,7 @@ class RecordTable:
         self._spared = [0] * (partitions + 1)
         """The number of markers and protected values per partition, and in `_DROPPED`."""
         self.protected_bytes = 0
-        """The memory of counters and locks; see `protection`."""
+        """The memory of the values that `must_keep` protects."""
         self.aside_bytes = 0
         """The memory of quarantined records, which `recovery.stray_writes` holds."""
         self.uncounted_bytes_max = 0
@@ -391,7 +398,7 @@ class RecordTable:
             held_records = partitions[partition]
             held = held_records.get(key)
             if held is None:
-                is_plain = not record[FLAGS_AT] & _COUNTED
+                is_plain = not record[FLAGS_AT] & _EXPIRES_OR_DELETED and record < LOWEST_BALLOT
                 if not is_plain:
                     may_be_purged = (
                         record[HEADER_BYTES:_EXPIRY_END] <= purged.expiries[partition]
@@ -405,7 +412,10 @@ class RecordTable:
                 if key >= PREFIX:
                     self._count_reserved(key, record, 1)
             elif record > held:
-                is_plain = not (record[FLAGS_AT] | held[FLAGS_AT]) & _COUNTED
+                is_plain = (
+                    not (record[FLAGS_AT] | held[FLAGS_AT]) & _EXPIRES_OR_DELETED
+                    and record < LOWEST_BALLOT
+                )
                 if not is_plain:
                     if _was_later(held, record):
                         continue
@@ -475,7 +485,7 @@ class RecordTable:
             if horizon < held < LOWEST_BALLOT:  # inlined `Overwritten.note`
                 overwritten.marks[hashed ^ hash(old_version[:LAST_BYTE])] = old_version[LAST_BYTE]
                 marked.append(old_version)
-            if held[FLAGS_AT] & _COUNTED:
+            if held[FLAGS_AT] & EXPIRES or held >= LOWEST_BALLOT:
                 self._count_out(partition, key, held)
                 old_version = version(held)
             if stale is None:
@@ -516,15 +526,16 @@ class RecordTable:
         held = [*records.values()]
         size = sum(map(len, records)) + sum(map(len, held))
         self._bytes += size + RECORD_OVERHEAD_BYTES * len(records)
-        if max(map(flags_of, held), default=0) >= KEPT:
+        if held and (max(map(flags_of, held)) >= EXPIRES or max(held) >= LOWEST_BALLOT):
             for key, record in records.items():
-                if record[FLAGS_AT] & _COUNTED:
+                if record[FLAGS_AT] & _EXPIRES_OR_DELETED or record >= LOWEST_BALLOT:
                     self._count_in(partition, key, record)
         self.digests.rebuild(partition)
 
     def take_over(self, other: "RecordTable") -> None:
         """Take over all the contents of another table, which must not be used afterwards."""
         assert not len(self), "nothing is merged"
+        assert other.cache_databases == self.cache_databases, "both count the same keys as state"
         other.uncounted_bytes_max = self.uncounted_bytes_max
         for name in RecordTable.__slots__:
             setattr(self, name, getattr(other, name))
@@ -710,13 +721,13 @@ class RecordTable:
         return dropped
 
     def _count_in(self, partition: int, key: bytes, record: bytes) -> None:
-        """Add an expiring, deleted or KEPT record to the counts, and schedule its sweep."""
+        """Count a register, or an expiring or deleted record, and schedule its sweep."""
         flags = record[FLAGS_AT]
         if flags & _EXPIRES_OR_DELETED:
             self.digests.note_marker(partition, record)
         if flags in _EXPIRING_VALUE_FLAGS:
             self.expiring += 1
-            if record >= LOWEST_BALLOT and must_keep(key, record):
+            if record >= LOWEST_BALLOT and self.must_keep(key, record):
                 self._spared[partition] += 1
                 self.protected_bytes += _size_of(key, record)
             expiry = record[HEADER_BYTES:_EXPIRY_END]
@@ -734,7 +745,7 @@ class RecordTable:
                 self.gone_register_bytes += _size_of(key, record)
             self._spared[partition] += 1
             self._marker_bytes += _size_of(key, record)
-        elif flags & KEPT and must_keep(key, record):
+        elif record >= LOWEST_BALLOT and self.must_keep(key, record):
             self._spared[partition] += 1
             self.protected_bytes += _size_of(key, record)
 
@@ -743,7 +754,7 @@ class RecordTable:
         flags = record[FLAGS_AT]
         if flags in _EXPIRING_VALUE_FLAGS:
             self.expiring -= 1
-            if record >= LOWEST_BALLOT and must_keep(key, record):
+            if record >= LOWEST_BALLOT and self.must_keep(key, record):
                 self._spared[partition] -= 1
                 self.protected_bytes -= _size_of(key, record)
         elif flags & TOMBSTONE:
@@ -758,7 +769,7 @@ class RecordTable:
                 self.gone_register_bytes -= _size_of(key, record)
             self._spared[partition] -= 1
             self._marker_bytes -= _size_of(key, record)
-        elif flags & KEPT and must_keep(key, record):
+        elif record >= LOWEST_BALLOT and self.must_keep(key, record):
             self._spared[partition] -= 1
             self.protected_bytes -= _size_of(key, record)
 
@@ -791,7 +802,7 @@ class RecordTable:
             if is_ballot(record):
                 self.gone_registers += 1
                 self.gone_register_bytes += _size_of(key, marker)
-            if record >= LOWEST_BALLOT and must_keep(key, record):
+            if record >= LOWEST_BALLOT and self.must_keep(key, record):
                 self.protected_bytes -= _size_of(key, record)
             else:
                 self._spared[partition] += 1

@@ -84,6 +84,7 @@ from cluster.services.messages.peers import (
 )
 from cluster.services.messages.replicator import (
     AcknowledgeLoss,
+    GetLargestState,
     GetRecovery,
     GetReplicatorStatistics,
     RecoveryStatus,
@@ -135,6 +136,7 @@ def _records_status(statistics: Mapping[str, int], recovery: RecoveryStatus) -> 
         "too_small": recovery.is_too_small,
         "tombstone_bytes": statistics["records_marker_bytes"],
         "protected_bytes": statistics["records_protected_bytes"],
+        "protected_bytes_max": statistics["protected_bytes_max"],
         "loss": attrs.asdict(recovery.loss) if recovery.loss else None,
     }
 
@@ -531,7 +533,8 @@ class ControlApi(ControlAccess):
         describes; `records` also counts tombstones and expiry markers. `memory_bytes` is the number
         that `memory_max` limits; 0 there means no limit. It includes `row_bytes`. With a limit it
         leaves out `tombstone_bytes`, the memory of keys that are gone, up to `tombstone_bytes_max`.
-        Above `row_bytes_max`, ordered databases refuse pushes.
+        Above `row_bytes_max`, ordered databases refuse pushes. State takes `protected_bytes` of
+        `protected_bytes_max`; above half of that, `largest_state` says where it is.
         `disk` is None without `--data-dir`. `loss` is a `PossibleLoss`, or None.
         The `trouble` of a disk says why it holds up answers, and is empty if it does not.
         """
@@ -554,6 +557,10 @@ class ControlApi(ControlAccess):
             statistics = await ask(refs.replicator, GetReplicatorStatistics(), timeout_s)
             recovery = await ask(refs.replicator, GetRecovery(), timeout_s)
             body |= _records_status(statistics, recovery)
+            body["largest_state"] = None
+            if 0 < body["protected_bytes_max"] < 2 * body["protected_bytes"]:
+                group = await ask(refs.replicator, GetLargestState(), timeout_s)
+                body["largest_state"] = group and {"keys": group.name, "advice": group.advice}
             is_used = body["ordered_records"] or body["row_bytes"] or self._config.refuses_ordered
             body["logs"] = await self._logs(timeout_s) if is_used else []
         if "journal" not in skipped:

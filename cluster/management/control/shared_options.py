@@ -11,7 +11,8 @@ from cluster.parsing.option_table import options_of
 
 _OF_ALL: Final = (
     *("value-max", "frame-max", "read-consistency", "write-consistency", "request-timeout"),
-    *("eviction", "tombstone-ttl", "clock-offset-max", "membership", "remove-dead-after"),
+    *("eviction", "resp-evict", "tombstone-ttl", "clock-offset-max"),
+    *("membership", "remove-dead-after"),
     *("no-hints", "no-read-repair", "no-anti-entropy", "no-rebalance"),
 )
 _OF_REDIS: Final = (
@@ -37,6 +38,8 @@ def shared_options(config: Config) -> dict[str, str]:
 def _text(value: object, unit: str) -> str:
     if value is None or isinstance(value, bool):
         return "on" if value else "off"
+    if isinstance(value, list | tuple):
+        return ",".join(map(str, value)) or "none"
     if unit == "B" and isinstance(value, int) and not value % 1024:
         return f"{value // 1024}KiB"
     return f"{value:.15g}{unit}" if isinstance(value, int | float) else str(value)

@@ -6,11 +6,9 @@ from typing import Final
 
 from cluster.client.control.answers import replicas_per_key
 from cluster.core.journal.disk_errors import DAMAGE_RUNBOOK
-from cluster.core.replicator.paxos.protected_room import Share
 from cluster.core.reserved_keys import DATABASES
 from cluster.core.ring.plan import lone_founder_advice
 from cluster.core.ring.waiting import void_text
-from cluster.core.types import PERMILLE
 from cluster.management.diagnosis.advice import (
     for_late_disks,
     for_replacing,
@@ -42,6 +40,8 @@ EVICTED_FEW: Final = 100
 """Fewer evictions are not given as a share of the keys."""
 MEMORY_SHARE_MAX: Final = 0.9
 """Share of `--memory-max` in use above which there is a warning."""
+STATE_SHARE_MAX: Final = 0.5
+"""Share of the limit on state above which there is a warning."""
 EXPIRY_LOOK_S: Final = 7 * DAY_S
 """Time before a certificate expires at which there is a warning."""
 EXPIRY_WRONG_S: Final = 2 * DAY_S
@@ -58,6 +58,7 @@ def check_data(situation: Situation) -> Iterator[Finding]:
         yield check_ordered(situation, situation.survey.databases)
     yield _losses(situation)  # a database that is affected is named first
     yield from _scripts(situation)
+    yield _state(situation)
     yield _memory(situation)
     yield from _void(situation)
     if situation.has_disks:
@@ -100,6 +101,40 @@ def _losses(situation: Situation) -> Finding:
     return judged(check, wrong, advice, headline=headline, is_warning=age_s > LOSS_TOLD_S)
 
 
+def _state(situation: Situation) -> Finding:
+    """Check whether state, which is never evicted, nears its limit or has reached it."""
+    large = [each for each in situation.nodes if _state_share(each) > STATE_SHARE_MAX]
+    large.sort(key=_state_share, reverse=True)
+    seen = [
+        f"{each.id} holds {size_text(each.status['protected_bytes'])} of the "
+        f"{size_text(each.status['protected_bytes_max'])} allowed"
+        for each in large
+    ]
+    advice = "delete keys, or raise --memory-max"
+    if large and (largest := large[0].status["largest_state"]):
+        seen.insert(0, f"most state is in {largest['keys']}")
+        advice = largest["advice"]
+    is_refused = any(map(_refuses_state, large))
+    result = "are refused" if is_refused else "will be refused when it is full"
+    return judged(
+        "there is room for state",
+        named(seen),
+        f"keys from conditional or modifying calls are never evicted: {advice}",
+        "less than half of its limit is used",
+        headline=f"State takes over half of its memory, and writes {result}",
+        is_warning=not is_refused,
+    ).about(each.id for each in large)
+
+
+def _state_share(node: NodeAnswers) -> float:
+    limit_bytes = node.status.get("protected_bytes_max")
+    return float(node.status["protected_bytes"] / limit_bytes) if limit_bytes else 0.0
+
+
+def _refuses_state(node: NodeAnswers) -> bool:
+    return _state_share(node) > MEMORY_SHARE_MAX and node.in_an_hour("full_refusals_total") >= 1
+
+
 def _memory(situation: Situation) -> Finding:
     """Check whether nodes evict values or refuse writes because memory is full, or soon will."""
     nodes = situation.nodes
@@ -108,7 +143,8 @@ def _memory(situation: Situation) -> Finding:
     evicted_share = _evicted_share(nodes)
     too_small = situation.too_small
     full = [each for each in nodes if _is_nearly_full(each) or each.id in too_small]
-    refused_per_hour = sum(each.in_an_hour("full_refusals_total") for each in full)
+    refusing = (each for each in full if not _refuses_state(each))  # `_state` reports the others
+    refused_per_hour = sum(each.in_an_hour("full_refusals_total") for each in refusing)
     if full:  # leaders refuse these for the full owners
         refused_per_hour += sum(each.in_an_hour("ordered_refused_full_total") for each in nodes)
     seen = [_memory_use_text(each) for each in full]
@@ -134,12 +170,6 @@ def _memory(situation: Situation) -> Finding:
     if any(map(_marker_bytes, full)):
         advice = (
             f"tombstones are purged within minutes while all owners are running; otherwise {advice}"
-        )
-    if any(map(_protected_bytes, full)):
-        advice = (
-            "counters and locks (incr, add, SET NX) are never evicted, and new ones are refused at "
-            f"{Share.LASTING // 10} % of --memory-max: delete some, store cached values with "
-            f"set, or {advice}"
         )
     if full and {each.id for each in full} <= set(situation.low_limits):
         small = [each.id for each in full]
@@ -171,8 +201,6 @@ def _memory_use_text(node: NodeAnswers) -> str:
         text += f" for ordered databases and {node.status['keys']:,} other keys"
     if gone_bytes := _marker_bytes(node):
         text += f", {size_text(gone_bytes)} of it for tombstones"
-    if protected_bytes := _protected_bytes(node):
-        text += f", {size_text(protected_bytes)} of it for counters and locks"
     return text
 
 
@@ -195,13 +223,6 @@ def _marker_bytes(node: NodeAnswers) -> int:
     return counted if counted > GONE_SHARE_MAX * status["memory_max"] else 0
 
 
-def _protected_bytes(node: NodeAnswers) -> int:
-    """Return the bytes that counters and locks take; 0 unless they are near their limit."""
-    protected = int(node.status.get("protected_bytes", 0))
-    limit = node.status.get("memory_max", 0) * Share.LASTING / PERMILLE
-    return protected if 0 < MEMORY_SHARE_MAX * limit < protected else 0
-
-
 def _void(situation: Situation) -> Iterator[Finding]:
     """Warn of void members: those whose replicas no longer count after a long absence."""
     void = situation.void
@@ -220,7 +241,7 @@ def _void(situation: Situation) -> Iterator[Finding]:
 def _is_nearly_full(node: NodeAnswers) -> bool:
     """Whether the records of a node take nearly all memory that they may."""
     status = node.status
-    return bool(_protected_bytes(node)) or any(
+    return any(
         status.get(limit) and status[used] > MEMORY_SHARE_MAX * status[limit]
         for used, limit in (("memory_bytes", "memory_max"), ("row_bytes", "row_bytes_max"))
     )

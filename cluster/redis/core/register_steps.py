@@ -7,14 +7,7 @@ from typing import Final
 from cluster.core.commands import ExecuteCalls, KeyCommands
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import STAMP_BYTES
-from cluster.core.storage.members import member_count
-from cluster.core.storage.protection import (
-    Purpose,
-    inherited_purpose,
-    is_protected,
-    marked,
-    purpose_of_conditional,
-)
+from cluster.core.storage.protection import Purpose, inherited_purpose, marked
 from cluster.core.types import Stamp
 from cluster.redis.core.commands.answers import Answer, Problem
 from cluster.redis.core.commands.calls import (
@@ -26,21 +19,18 @@ from cluster.redis.core.commands.calls import (
     discarded,
     execute,
     has_version,
-    is_absent,
     limit_in,
     limited,
+    modifies,
     unchanged,
 )
 from cluster.redis.core.commands.cell import cell_of
+from cluster.redis.core.commands.table import REPLACE, kind_of
 
 _UNWRITTEN: Final = bytes(STAMP_BYTES - 1) + b"\1"
 """The stamp of answers if the calls have written nothing."""
 
-_INCREMENTS: Final = frozenset(
-    b"incr incrby incrbyfloat decr decrby hincrby hincrbyfloat zincrby".split()
-)
-_INCREMENT_OPTIONS: Final = {b"zadd": b"incr", b"bitfield": b"incrby"}
-"""Commands that increment only with an option."""
+_DELETES: Final = frozenset((b"del", b"unlink", b"getdel"))
 
 
 def _why_invalid(body: bytes) -> str:
@@ -78,41 +68,26 @@ def _execute(
         return held, rec.make(_UNWRITTEN, answers)
     if outcome.body is None:
         return rec.tombstone(stamp), rec.make(stamp, answers, expiry_ms=1)
-    after = rec.make(stamp, outcome.body, outcome.expiry_ms)
-    if increments(calls, outcome.answers):
-        purpose = Purpose.PROTECTED
-    elif member_count(outcome.body):  # any member of a collection may be counters
-        is_counter = visible is not None and is_protected(visible)
-        purpose = Purpose.PROTECTED if is_counter else Purpose.UNDECLARED
-    else:
-        purpose = Purpose.CACHED if visible is None else inherited_purpose(visible, after)
-    if purpose is not Purpose.PROTECTED and takes_lock(calls, version):
-        purpose = purpose_of_conditional(after, wall_ms)
-    after = marked(after, purpose)
+    purpose = _purpose(calls, outcome.answers, inherited_purpose(held, wall_ms), bool(version))
+    after = marked(rec.make(stamp, outcome.body, outcome.expiry_ms), purpose)
     return after, rec.make(rec.stamp_of(after), answers, outcome.expiry_ms)
 
 
-def increments(calls: Sequence[Call], answers: Sequence[Answer]) -> bool:
-    """Whether one of the calls has incremented a number, also in a hash or sorted set."""
-    return any(
-        _is_increment(call) and not isinstance(answer, Problem)
-        for call, answer in zip(calls, answers, strict=True)
-    )
+def _purpose(
+    calls: Sequence[Call], answers: Sequence[Answer], purpose: Purpose, is_conditional: bool
+) -> Purpose:
+    """Return a key's purpose after some calls, given the one before them; see `protection`.
 
-
-def _is_increment(call: Call) -> bool:
-    option = _INCREMENT_OPTIONS.get(call[0])
-    return call[0] in _INCREMENTS if option is None else option in map(bytes.lower, call[1:])
-
-
-def takes_lock(calls: Sequence[Call], version: bytes | None) -> bool:
-    """Whether calls write a key only if it is absent; `version` is as in `calls.body_of_calls`."""
-    if version is not None and is_absent(version):  # a script or WATCH has found it absent
-        return True
-    return any(
-        name in (b"setnx", b"hsetnx") or (name == b"set" and b"NX" in map(bytes.upper, words[1:]))
-        for name, *words in calls
-    )
+    Scripts and transactions with WATCH are conditional, even if they send only a plain write.
+    """
+    for call, answer in zip(calls, answers, strict=True):
+        if isinstance(answer, Problem):
+            continue
+        if modifies(call) or (is_conditional and kind_of(call[0], call) is REPLACE):
+            purpose = max(purpose, Purpose.REDIS_STATE)
+        elif call[0] in _DELETES and not is_conditional:
+            purpose = Purpose.CACHE
+    return purpose
 
 
 KEY_COMMANDS: Final = KeyCommands(

@@ -35,7 +35,14 @@ from cluster.redis.core.commands.answers import (
     SetMembers,
     bytes_in,
 )
-from cluster.redis.core.commands.calls import TOO_MUCH, Call, body_of_calls, condition_of, execute
+from cluster.redis.core.commands.calls import (
+    TOO_MUCH,
+    Call,
+    body_of_calls,
+    condition_of,
+    execute,
+    modifies,
+)
 from cluster.redis.core.commands.cell import CommandError, KeyCell, cell_of
 from cluster.redis.core.commands.hyperloglog.commands import count_of, merged
 from cluster.redis.core.commands.table import (
@@ -511,8 +518,8 @@ def replaced(step: KeyStep, clock: Callable[[], int], value_max: int) -> tuple[i
         if len(call[1]) <= value_max:  # nearly all are such
             step.answers = _STORED
             return 0, _BYTES + call[1]
-    elif kind_of(call[0], call) is not REPLACE:
-        return None
+    elif kind_of(call[0], call) is not REPLACE or any(map(modifies, step.calls[1:])):
+        return None  # only a coordinator can record that a key is state
     wall_ms = clock()
     outcome = execute(step.calls, KeyCell(None, 0, wall_ms, value_max))
     if isinstance(outcome.answers[0], Problem):

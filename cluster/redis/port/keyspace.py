@@ -26,7 +26,6 @@ from cluster.core.globs import fixed_prefix
 from cluster.core.identity.identity import Identity
 from cluster.core.key_limits import LISTED_KEYS_MAX, LONG_PAGE_KEYS_MAX
 from cluster.core.reserved_keys import (
-    OTHER_DATABASE,
     PREFIX,
     SCRIPT_KEY,
     SCRIPT_PREFIX,
@@ -71,15 +70,6 @@ def prefix_of(database: int) -> bytes:
 def script_key(name: str) -> bytes:
     """The key that holds the script with this SHA-1."""
     return SCRIPT_PREFIX + name.encode("latin-1")
-
-
-def database_of(key: bytes) -> int | None:
-    """The database that a key belongs to; None for that of a script."""
-    found = OTHER_DATABASE.match(key)
-    if found is None:
-        return 0  # its keys have no prefix
-    digits = found[1]
-    return int(digits) if digits else None
 
 
 @attrs.frozen

@@ -67,6 +67,7 @@ async def load_journal(
     warn: Callable[[str], object],
     evicts_above: int = 0,
     uncounted_bytes_max: int = 0,
+    cache_databases: tuple[int, ...] = (),
 ) -> LoadedJournal:
     """Read all segments of a node's journal.
 
@@ -79,6 +80,7 @@ async def load_journal(
         warn: called with a line about damaged or missing segments.
         evicts_above: `--memory-max` of a node that evicts; 0: all records are loaded.
         uncounted_bytes_max: memory of markers that does not count for that limit.
+        cache_databases: the value of `--resp-evict`.
 
     Raises:
         ConfigError: the journal is not one of this node, or a later release has written it.
@@ -106,7 +108,7 @@ async def load_journal(
     upkeep.saved = ChangesSaved(ceiling=replay.ceiling)
     _check_ring(RingSpec.from_wire(replay.ring) if replay.ring else None, replication_factor)
     _note_gaps(upkeep, replay, set() if replay.is_whole else damaged, warn)
-    records = RecordTable(partitions)
+    records = RecordTable(partitions, cache_databases)
     for _ in replay.restore_into(records):
         await trio.lowlevel.checkpoint()
     found = FoundJournal(replay, records, sum(size_bytes for _, size_bytes in sizes))

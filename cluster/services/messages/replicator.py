@@ -41,6 +41,7 @@ from cluster.core.owners.memory_sizes import UNLIMITED_BYTES
 from cluster.core.owners.peer_journals import PositionRow
 from cluster.core.replicator.recovery.majority import PossibleLoss
 from cluster.core.storage.counting import KeyCount, KeySelection
+from cluster.core.storage.memory.state_census import StateGroup
 from cluster.core.telemetry.slow_requests import SlowRequest
 from cluster.services.messages.front_door import SendInvalidations, ToSession
 from cluster.wire.client_messages import FrameHeader
@@ -383,6 +384,11 @@ class EvictionPage:
 
     evictions: list[Eviction]
     last: int
+
+
+@attrs.frozen
+class GetLargestState(Request[StateGroup | None]):
+    """Asks `replicator` which keys hold most of its state."""
 
 
 @attrs.frozen

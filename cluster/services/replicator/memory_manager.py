@@ -116,6 +116,12 @@ class MemoryManager:
         registry.gauge(
             "hypercache_dist_memory_limit_bytes", "Value of --memory-max; 0: no limit."
         ).follow(lambda: 0 if memory_limit is None else memory_limit.bytes_max)
+        registry.gauge(
+            "hypercache_dist_state_bytes", "Memory of the keys that are state, and never evicted."
+        ).follow(lambda: table.protected_bytes)
+        registry.gauge(
+            "hypercache_dist_state_limit_bytes", "Size of state at which more is refused; 0: none."
+        ).follow(lambda: self._coordinator.protected_room.state_bytes_max)
         registry.follow(self._coordinator, _DELAYED)
         if evictor is None:
             registry.counters(_EVICTED)  # without an evictor, these counters stay at 0

@@ -159,6 +159,7 @@ class RecordQueries:
             records: records in the table; further fields that begin with `records_`, such as
                 `records_bytes`, describe its contents.
             row_bytes_max: the limit on the rows of ordered databases, or 0 if there is none.
+            protected_bytes_max: the limit on state, or 0 if there is none.
             clock_refused: clock readings in frames and writes that were too far ahead.
         """
         of_table = attrs.asdict(self._replicas.table.statistics())
@@ -175,6 +176,7 @@ class RecordQueries:
                 "records": record_count,
                 **{f"records_{name}": value for name, value in of_table.items()},
                 "row_bytes_max": limit.row_bytes_max if limit else 0,
+                "protected_bytes_max": self._coordinator.protected_room.state_bytes_max,
                 "clock_refused": self._clock.refused,
             },
         )

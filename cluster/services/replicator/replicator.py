@@ -43,6 +43,7 @@ from cluster.services.messages.replicator import (
     Followed,
     GetDigests,
     GetEvictions,
+    GetLargestState,
     GetPurging,
     GetRecord,
     GetRecovery,
@@ -319,6 +320,8 @@ class Replicator(Behaviour[ReplicatorMessage]):
                 parts.digests.get_digests(ctx, message)
             case GetEvictions():
                 parts.memory.list_evictions(ctx, message)
+            case GetLargestState():
+                ctx.answer(message, self._coordinator.protected_room.largest_group())
             case Describe():
                 ctx.answer(message, self._coordinator.describe())
             case GetPurging():

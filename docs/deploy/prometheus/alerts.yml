@@ -241,6 +241,14 @@ groups:
           summary: The data in use does not fit into memory, and much of it is evicted
           runbook: docs/alerts/HyperCacheEvictions.md
 
+      - alert: HyperCacheStateGrows
+        expr: hypercache_dist_state_bytes / (hypercache_dist_state_limit_bytes > 0) > 0.5
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Keys that are never evicted take over half of the memory that they may use
+          runbook: docs/alerts/HyperCacheStateGrows.md
+
       - alert: HyperCacheConnectionsFull
         expr: hypercache_dist_connections / hypercache_dist_connections_max > 0.9
         for: 5m

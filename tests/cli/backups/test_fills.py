@@ -14,7 +14,7 @@ from cluster.client.machine.operation import AtomicOperation
 from cluster.core.messages.operations import CACHED, AtomicKind
 from cluster.core.replicator.requests.fills import _fill_id
 from cluster.core.storage.clock import is_ballot
-from cluster.core.storage.protection import is_protected
+from cluster.core.storage.protection import is_state
 from cluster.core.storage.record import STR
 from cluster.core.types import Level
 from cluster.errors import Timeout
@@ -57,7 +57,7 @@ async def test_keys_keep_their_kind(tmp_path):
     async with memory_cluster() as cluster:
         assert (await run(cluster, "restore", "--snapshots", tmp_path / "n1")).code == 0
         assert await bodies(cluster, *KEYS, part=is_ballot) == [False, True, True]
-        assert await bodies(cluster, *KEYS, part=is_protected) == [False, True, True]
+        assert await bodies(cluster, *KEYS, part=is_state) == [False, True, True]
 
 
 @pytest.mark.parametrize(
@@ -72,7 +72,7 @@ async def test_an_import_protects_counters_and_locks_again(tmp_path, name, flags
         assert (await run(cluster, "export", tmp_path / name)).code == 0
     async with memory_cluster(1) as cluster, cluster.client() as cache:
         assert (await run(cluster, "import", tmp_path / name, *flags)).code == 0
-        assert await bodies(cluster, *KEYS, part=is_protected) == [False, True, True]
+        assert await bodies(cluster, *KEYS, part=is_state) == [False, True, True]
         assert await cache.incr("counter") == 6
 
 
@@ -195,4 +195,4 @@ async def test_an_overwriting_import_does_not_restore_a_code_that_was_popped_mea
                 nursery.start_soon(redeem, key)
             assert (await run(cluster, "import", "--overwrite", tmp_path / "keys")).code == 0
         assert await cache.get_many(codes) == dict.fromkeys([*codes][:10], "valid")
-        assert await bodies(cluster, b"code:0", part=is_protected) == [True]
+        assert await bodies(cluster, b"code:0", part=is_state) == [True]

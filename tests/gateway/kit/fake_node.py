@@ -150,6 +150,7 @@ class Replicator(Behaviour):
                 counts = {f"records_{name}": count for name, count in held.items()}
                 counts |= {"records_held_bytes": 7 + 128 * len(table), "records_marker_bytes": 0}
                 counts |= {"records_protected_bytes": 0, "row_bytes_max": 0}
+                counts["protected_bytes_max"] = 0
                 ctx.reply({**counts, "records": len(table), "records_bytes": 7, "requests": 3})
             case GetSlowRequests():
                 ctx.reply([slow_request(b"own:k", 0.2), slow_request(b"k", 0.1)])

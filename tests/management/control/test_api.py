@@ -71,6 +71,8 @@ async def test_status():
             "ordered_records": 0,
             "row_bytes": 0,
             "row_bytes_max": 0,
+            "protected_bytes_max": 0,
+            "largest_state": None,
             "logs": [],
             "memory_size": 0,
             "records": 1,

@@ -128,12 +128,19 @@ def test_a_full_node_blames_tombstones_only_if_they_count(tombstone_mib, is_blam
     assert ("--tombstone-bytes-max" in advice) == is_blamed
 
 
-def test_counters_and_locks_near_their_limit_are_named():
-    sizes = {"memory_max": 100 * MIB, "memory_bytes": 81 * MIB}
-    assert found(seen_by("n1", protected_bytes=60 * MIB, **sizes)) == []
-    [(_, seen, advice)] = found(seen_by("n1", protected_bytes=80 * MIB, **sizes))
-    assert seen.endswith("80.0 MiB of it for counters and locks")
-    assert "never evicted" in advice
+def test_state_is_reported_from_half_of_its_limit_with_its_place():
+    def state(mib, **more):
+        largest = {"keys": "Redis database 1", "advice": "use --resp-evict 1"}
+        sizes = {"protected_bytes": mib * MIB, "protected_bytes_max": 80 * MIB}
+        return found(seen_by("n1", largest_state=largest, **sizes, **more))
+
+    assert state(40) == []
+    [(word, seen, advice)] = state(41)
+    assert word == "LOOK"
+    assert seen == "most state is in Redis database 1; n1 holds 41.0 MiB of the 80.0 MiB allowed"
+    assert advice.endswith("use --resp-evict 1")
+    [(word, _, _)] = state(80, metrics=[("full_refusals_total", 100)])
+    assert word == "WRONG"
 
 
 def test_scripts_that_were_refused():
@@ -263,7 +270,7 @@ async def test_the_command_begins_with_what_is_wrong():
     ran = await world.run("doctor")
     assert ran.code == 1
     words = [line.split("\t")[0] for line in ran.out.decode().splitlines()]
-    assert words == ["", "WRONG", "LOOK", *["ok"] * 22]
+    assert words == ["", "WRONG", "LOOK", *["ok"] * 23]
 
 
 def test_a_wrong_clock_is_found_by_the_nodes_though_their_answers_are_slow():

@@ -20,7 +20,7 @@ from cluster.core.storage.clock import LOWEST_BALLOT
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.memory.watermarks import Watermarks
-from cluster.core.storage.protection import is_protected
+from cluster.core.storage.protection import is_state
 
 
 class Evicting(WorldPart):
@@ -41,7 +41,7 @@ class Evicting(WorldPart):
         """Let a node evict one record of its choice."""
         if node := self.world.awake(name):
             held = [key for key in KEYS if value_in(node.record(key))]
-            self._may_vanish(name, [key for key in held if not is_protected(node.record(key))])
+            self._may_vanish(name, [key for key in held if not is_state(node.record(key))])
             self._memories[name].evict()
             node.settle()
 

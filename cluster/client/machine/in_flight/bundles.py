@@ -205,6 +205,7 @@ def _size_of(part: NodePart) -> int:
     if (
         kind not in _TYPES
         or part.operation.alone
+        or (kind is Write and message.purpose)
         or len(message.keys) > BUNDLE_KEYS_MAX // MEMBER_SHARE
     ):
         return 0

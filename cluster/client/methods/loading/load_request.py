@@ -52,6 +52,7 @@ class Loading:
         group_fault: why the group could not be checked. If set, no stored value may be used.
         needs_cluster: whether the loader itself uses the cluster, so that an outage must raise.
         expects_miss: skips the first read. If there is a value after all, the claim finds it.
+        purpose: the `Atomic.purpose` with which the value is stored.
 
     Raises:
         InvalidKey: the key is invalid.
@@ -74,6 +75,7 @@ class Loading:
     group_fault: ClusterError | None = None
     needs_cluster: bool = False
     expects_miss: bool = False
+    purpose: int = 0
     encoded: bytes = attrs.field(init=False)
     """The key as bytes."""
 

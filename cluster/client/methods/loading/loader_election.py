@@ -131,7 +131,7 @@ class Turn:
     async def _wait_for_claimer(self, miss: Miss) -> bool:
         """Wait while another caller has a new claim but no lease. Return True if the claim ends."""
         claim = miss.record
-        if miss.has_claimed or claim is None or has_value(claim) or self._has_waited_enough:
+        if miss.has_claimed or has_value(claim) or self._has_waited_enough:
             return False
         await check_time(self._driver)
         # A claim from the future was made before the clocks were set back.

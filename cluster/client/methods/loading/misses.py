@@ -12,7 +12,7 @@ import attrs
 
 from cluster.client.methods.retry_pauses import PAUSE_FIRST_S
 from cluster.client.values import Key, has_stamp
-from cluster.core.messages.operations import CACHED, AtomicKind
+from cluster.core.messages.operations import AtomicKind
 from cluster.core.storage.claims import token_of
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.storage.record import absent, has_value, stamp_of
@@ -36,7 +36,7 @@ class Miss:
     """The state of a key just before its loader is called.
 
     Attributes:
-        record: the key's value or claim, or None if it is absent and the nodes lack claim support.
+        record: the key's value or claim.
         has_claimed: whether this caller created the claim, which others may share.
         seen_at: when the answer arrived, on the client's clock.
         latency_s: the request's latency, which also estimates that of a lease or a store.
@@ -44,27 +44,28 @@ class Miss:
 
     _calls: "Calls"
     _key: Key
-    record: bytes | None
+    record: bytes
     has_claimed: bool = False
     seen_at: float = -inf
     latency_s: float = 0.0
 
-    async def store(self, body: bytes, ttl_s: float | None, timeout_s: float | None = None) -> bool:
+    async def store(
+        self, body: bytes, ttl_s: float | None, timeout_s: float | None = None, purpose: int = 0
+    ) -> bool:
         """Store a value if the key is still in this state, and return whether it was stored.
 
         After a timeout or cancellation, a paused node may still store the value later, and its TTL
         would start only then. To prevent that, the claim is deleted, even if another caller made
         it.
         """
-        kind = AtomicKind.ADD if self.record is None else AtomicKind.REPLACE
         try:
             stamp, _ = await self._calls._decide(
-                self._key, kind, body=body, condition=self._condition, ttl=ttl_s, timeout=timeout_s
-            )
+                self._key, AtomicKind.REPLACE, body=body, condition=self._condition, ttl=ttl_s,
+                timeout=timeout_s, purpose=purpose,
+            )  # fmt: skip
         except BaseException as error:
             is_refused = isinstance(error, ClusterError) and error.executed is False
-            is_claim = self.record is not None and not has_value(self.record)
-            if is_claim and ttl_s is not None and not is_refused:
+            if not has_value(self.record) and ttl_s is not None and not is_refused:
                 await self._calls._driver.finish(self._delete, ABANDON_WAIT_S)
             raise
         return bool(stamp)
@@ -82,8 +83,6 @@ class Miss:
 
     @property
     def _condition(self) -> bytes:
-        if self.record is None:
-            return CACHED
         return has_stamp(stamp_of(self.record) if has_value(self.record) else token_of(self.record))
 
 

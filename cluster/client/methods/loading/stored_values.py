@@ -175,7 +175,9 @@ class StoredValues:
             if note := (wanted.codec or _PLAIN).type_note(body):
                 key = self._type_note_key(wanted)
                 await self._calls.set(key, note, wanted.stored_s, consistency=Consistency.QUORUM)
-            is_stored = await miss.store(self._calls._within_limit(body), wanted.stored_s)
+            is_stored = await miss.store(
+                self._calls._within_limit(body), wanted.stored_s, purpose=wanted.purpose
+            )
         except ClusterError as error:
             self.bear(wanted, error)
             self._statistics.not_stored += 1

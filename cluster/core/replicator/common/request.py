@@ -104,6 +104,8 @@ class PendingRequest:
     """For touch and expire, the new expiry in wall clock milliseconds, or 0 for no expiry."""
     ttl_ms: int = 0
     """The requested TTL, for the trace."""
+    purpose: int = 0
+    """For a set, the `Write.purpose`, which matters if a key turns out to be a register."""
     kind: AtomicKind | None = None
     """The operation of an `atomic` request."""
     stamp: bytes = NO_STAMP

@@ -33,6 +33,7 @@ class Settings:
         clock_doubt: returns why this node's clock cannot be trusted yet, or an empty string.
         is_clock_learned: returns whether this node's time is also based on another member's clock.
         commands: executes Redis commands. If None, they are refused.
+        may_name_keys: returns whether every client may know every key.
     """
 
     node_id: NodeId
@@ -54,3 +55,4 @@ class Settings:
     clock_doubt: Callable[[], str] = lambda: ""
     is_clock_learned: Callable[[], bool] = lambda: False
     commands: KeyCommands | None = None
+    may_name_keys: Callable[[], bool] = lambda: True

@@ -43,7 +43,6 @@ from cluster.core.replicator.eviction.registers import (
     EvictRegister,
     RegisterEvictions,
 )
-from cluster.core.replicator.eviction.spared import CENSUS_MS, SparedGroups
 from cluster.core.replicator.eviction.victims import VictimSampler, eviction_marker
 from cluster.core.replicator.own_replicas import OwnReplicas
 from cluster.core.replicator.replication.follow_ups import PushRecords
@@ -158,9 +157,8 @@ class Evictor:
             self._time, self._routes, table, memory_limit.bytes_max, end_register
         )
         self._registers: Final = registers
-        self._spared: Final = SparedGroups(time, table, registers.may_evict)
         self._sampler: Final = VictimSampler(
-            table, popularity, rng, self._spared.may_evict, registers.may_evict, registers.under_way
+            table, popularity, rng, registers.may_evict, registers.under_way
         )
         self._follow_limit()
         self.forgotten = 0
@@ -169,7 +167,6 @@ class Evictor:
         self._quota = 0
         """Bytes that this node still has to evict, as its share of the excess."""
         self._rest_until_ms = 0
-        self._has_found_nothing = False
         self._kept_bytes = 0
         self._kept_since_ms = 0
         """The last seen value of `MemoryLimit.kept_for_resend`, and when it changed."""
@@ -265,7 +262,6 @@ class Evictor:
                 self._rest_until_ms = wall_ms + PAUSE_MS
             memory_limit.can_make_room = True
             return found
-        self._spared.refresh(PAUSE_MS if self._has_found_nothing else CENSUS_MS)
         held = memory_limit.held_bytes
         held_with_reserve = held + self._registers.to_keep_free
         writes_begin_below = memory_limit.begins_max
@@ -285,7 +281,6 @@ class Evictor:
             memory_limit.can_make_room = bool(
                 found or self._sampler.some(self._all_partitions(), 1)
             )
-        self._has_found_nothing = not found
         if not found:
             self._rest_until_ms = wall_ms + self._pause_ms
         return found

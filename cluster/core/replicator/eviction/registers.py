@@ -5,7 +5,7 @@ would bypass proposals in progress, so an update could return a different value 
 stored. A register is therefore evicted by a step that is proposed like a client's, and that does
 nothing if the record has changed since it was selected. All clients see the value before that step
 and no value after it. The step needs a majority of the owners. Without one, only ordinary records
-are evicted. Counters and locks are never selected (`storage.protection`).
+are evicted. State is never selected (`storage.protection`).
 
 **The reserve.** An evicted register's marker or ballot outranks every ordinary write to its key, so
 it is kept until all owners are known to have dropped the record (`retired_register_gc`). That takes
@@ -30,7 +30,6 @@ from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import above, is_ballot
 from cluster.core.storage.memory.evicting_table import EvictingTable
-from cluster.core.storage.protection import must_keep
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
 from cluster.core.types import NO_STAMP, Level, Stamp
 
@@ -143,7 +142,7 @@ class RegisterEvictions:
             looked += len(records)
             self._next_partition = (self._next_partition + 1) % table.partitions
             are_registers += [
-                is_ballot(record) and not must_keep(key, record)
+                is_ballot(record) and not table.must_keep(key, record)
                 for key, record in records
                 if rec.has_value(record)
             ]

@@ -2,8 +2,8 @@
 
 Records are sampled at random, and the least popular are evicted, with ties going to the oldest. A
 record written within the last second gets a popularity bonus, because clients have had no time to
-use it. Deleted and expired records are never selected, and neither are `reserved_keys`, counters
-and locks (`storage.protection`), or values that are currently spared (`eviction.spared`).
+use it. Deleted and expired records are never selected, and neither are `reserved_keys` or state
+(`storage.protection`).
 
 Registers may have to wait, because concurrent evictions are limited, and small registers are
 evicted only while their markers have room (`eviction.registers`). Meanwhile **the more popular half
@@ -22,11 +22,11 @@ lower stamps than the marker, and are evicted with it. A register is evicted by 
 
 import random
 from bisect import bisect_left
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import partial
 from itertools import accumulate, chain
 from math import ceil
-from typing import Final, NamedTuple
+from typing import Final
 
 from cluster.core.replicator.eviction.registers import UNDER_WAY_MAX
 from cluster.core.reserved_keys import PREFIX
@@ -39,7 +39,6 @@ from cluster.core.storage.clock import (
     reading_of,
 )
 from cluster.core.storage.memory.popularity import Popularity
-from cluster.core.storage.protection import must_keep
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES, RecordTable
 from cluster.core.types import COUNTER_BITS
 
@@ -67,22 +66,6 @@ limits is enough once the sample is large enough for one victim.
 """
 
 
-class _Draw(NamedTuple):
-    """The sample of one partition.
-
-    Attributes:
-        items: the sampled keys and records that may be evicted now.
-        values: the number of the partition's unprotected values.
-        evictable: the estimated number of those that are not spared.
-        looked: the number of records examined.
-    """
-
-    items: list[tuple[bytes, bytes]]
-    values: int
-    evictable: float
-    looked: int
-
-
 def eviction_marker(record: bytes, wall_ms: int) -> bytes:
     """Return the eviction marker for an ordinary record. It never replaces a later write."""
     return rec.absent(above(record, EVICTED_ABOVE), wall_ms)
@@ -96,7 +79,6 @@ class VictimSampler:
         table: RecordTable,
         popularity: Popularity,
         rng: random.Random,
-        may_go: Callable[[bytes, bytes], bool],
         may_evict: Callable[[int, bytes], bool],
         under_way: Collection[bytes],
     ) -> None:
@@ -106,14 +88,12 @@ class VictimSampler:
             table: the local records.
             popularity: estimates how often each key is used.
             rng: selects partitions and keys.
-            may_go: given a key and its record, returns whether it has an evictable value.
             may_evict: given a partition and a register's record, returns whether it is evictable.
             under_way: the keys of the registers that are being evicted.
         """
         self._table: Final = table
         self._popularity: Final = popularity
         self._rng: Final = rng
-        self._may_go: Final = may_go
         self._may_evict: Final = may_evict
         self._under_way: Final = under_way
         self._choices = 0
@@ -216,14 +196,12 @@ class VictimSampler:
 
     def value_bytes(self, partitions: Sequence[int]) -> float:
         """Estimate the total size of the evictable values in the given partitions."""
-        draws = list(self._draws(partitions, DRAWN_FOR_SIZE))
-        drawn = [item for draw in draws for item in draw.items]
+        drawn = self.some(partitions, DRAWN_FOR_SIZE)
         if not drawn:
             return 0.0
-        size = sum(len(key) + len(record) for key, record in drawn)
+        size = sum(len(key) + len(record) for key, record in drawn.items())
         mean_bytes = RECORD_OVERHEAD_BYTES + size / len(drawn)
-        share = sum(draw.evictable for draw in draws) / sum(draw.values for draw in draws)
-        return mean_bytes * share * sum(map(self._table.values_in, partitions))
+        return mean_bytes * sum(map(self._table.values_in, partitions))
 
     def some(self, partitions: Sequence[int], wanted: int) -> dict[bytes, bytes]:
         """Sample evictable records from consecutive partitions, starting at a random one.
@@ -232,46 +210,43 @@ class VictimSampler:
             partitions: the partitions to sample, each at most once.
             wanted: the approximate sample size. It is smaller if the partitions are sparse.
         """
-        return dict(item for draw in self._draws(partitions, wanted) for item in draw.items)
-
-    def _draws(self, partitions: Sequence[int], wanted: int) -> Iterator[_Draw]:
-        """Yield the samples of consecutive partitions, until they suffice or cost too much."""
-        found = looked = 0
+        found: dict[bytes, bytes] = {}
+        looked = 0
         filled = filter(self._table.values_in, self._rotated(partitions))
         for count, partition in enumerate(filled, 1):
-            yield (draw := self._draw(partition))
-            found += len(draw.items)
-            looked += draw.looked
+            looked += self._draw(partition, found)
             is_wide, is_long = count >= PARTITIONS_MAX, looked > LOOKED_MAX
             enough = DRAWN_PER_VICTIM if is_wide or is_long else wanted
-            if found >= enough or (is_wide and is_long):
-                return
+            if len(found) >= enough or (is_wide and is_long):
+                break
+        return found
 
     def _rotated(self, partitions: Sequence[int]) -> Iterable[int]:
         first = self._rng.randrange(len(partitions) or 1)
         return chain(partitions[first:], partitions[:first])
 
-    def _draw(self, partition: int) -> _Draw:
-        """Sample a partition's evictable records. If they are rare, filter it before sampling."""
-        records, values = self._table.partition(partition), self._table.values_in(partition)
-        keys = self._sample(list(records))
-        found = [key for key in keys if self._may_go(key, records[key])]
-        if 2 * len(found) < len(keys):
-            if len(keys) < len(records):
-                keys = list(records)
-                found = [key for key in keys if self._may_go(key, records[key])]
-            evictable = float(len(found))
-        else:  # markers and locks are not among the values, so only spared ones lower the count
-            others = [(key, records[key]) for key in keys if key not in found]
-            spared = sum(rec.has_value(each) and not must_keep(key, each) for key, each in others)
-            evictable = values * len(found) / (len(found) + spared)
-        items = [
-            (key, record)
-            for key in self._sample(found)
-            if (record := records[key]) < LOWEST_BALLOT  # an ordinary record
-            or (key not in self._under_way and self._may_evict(partition, record))
-        ]
-        return _Draw(items, values, evictable, len(keys))
+    def _draw(self, partition: int, found: dict[bytes, bytes]) -> int:
+        """Add a sample of a partition's evictable records, and return how many were examined.
+
+        If they are rare, the partition is filtered before it is sampled.
+        """
+        records = self._table.partition(partition)
+        keys = list(records)
+        if 2 * self._table.values_in(partition) >= len(keys):
+            keys = self._sample(keys)
+        for key in self._sample([key for key in keys if self._may_go(key, records[key])]):
+            record = records[key]
+            if record < LOWEST_BALLOT or (  # an ordinary record
+                key not in self._under_way and self._may_evict(partition, record)
+            ):
+                found[key] = record
+        return len(keys)
+
+    def _may_go(self, key: bytes, record: bytes) -> bool:
+        """Return whether a record has a value that is cache."""
+        if not record[rec.FLAGS_AT] & rec.ENCODING_MASK or key.startswith(PREFIX):
+            return False
+        return record < LOWEST_BALLOT or not self._table.must_keep(key, record)
 
     def _sample(self, keys: list[bytes]) -> list[bytes]:
         is_long = len(keys) > DRAWN_PER_PARTITION

@@ -22,10 +22,10 @@ import attrs
 from cluster.core.commands import ExecuteCalls
 from cluster.core.messages.operations import (
     CACHED,
-    PROTECTED,
     RESTORED,
     RESTORED_OVER,
     STAMP_FOLLOWS,
+    Atomic,
     AtomicKind,
     ClientRequest,
     Delete,
@@ -37,7 +37,7 @@ from cluster.core.messages.operations import (
 from cluster.core.replicator.common.request import EXPIRE, GET, TOUCH, PendingRequest, RequestStage
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.paxos.ancestry import is_of
-from cluster.core.replicator.paxos.protected_room import ProtectedRoom, Share, share_for
+from cluster.core.replicator.paxos.protected_room import ProtectedRoom, Share
 from cluster.core.storage import claims, protection
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import LAST_BALLOT, READING_BYTES, STAMP_BYTES
@@ -110,9 +110,6 @@ _COUNT_OF_ABSENT: Final = 0
 
 _PUTS: Final = frozenset((Act.SET, Act.DELETE, Act.ADOPT))
 _RESTORES: Final = (RESTORED, RESTORED_OVER)
-_DECLARED: Final = {CACHED: Purpose.CACHED} | dict.fromkeys(
-    (PROTECTED, *_RESTORES), Purpose.PROTECTED
-)
 
 
 @attrs.define(eq=False)
@@ -134,7 +131,8 @@ class AtomicStep:
         is_blocked: for a read, whether a ballot has blocked its write-back. The ballot may belong
             to a retired register, which a look does not reveal.
         calls: for `COMMAND`, the function that executes the Redis commands.
-        room: the limit on counters and locks, if there is one.
+        room: the limit on state, if there is one.
+        purpose: the purpose of the value that the step writes.
     """
 
     request: PendingRequest
@@ -148,6 +146,7 @@ class AtomicStep:
     is_blocked: bool = False
     calls: ExecuteCalls | None = None
     room: ProtectedRoom | None = None
+    purpose: Purpose = Purpose.UNCHANGED
 
 
 def steps_of(
@@ -160,9 +159,10 @@ def steps_of(
         return [AtomicStep(pending, at, act) for at in indices]
     expiry_ms = rec.expiry_after(wall_ms, request.ttl_ms) if request.ttl_ms else rec.NO_EXPIRY
     if isinstance(request, Write):
-        rows = zip(indices, request.bodies, strict=True)
+        purpose = Purpose(request.purpose)
         return [
-            AtomicStep(pending, at, Act.SET, body, _NO_CONDITION, expiry_ms) for at, body in rows
+            AtomicStep(pending, at, Act.SET, body, expiry_ms=expiry_ms, purpose=purpose)
+            for at, body in zip(indices, request.bodies, strict=True)
         ]
     if isinstance(request, Touch):
         return [AtomicStep(pending, at, Act.TOUCH, expiry_ms=expiry_ms) for at in indices]
@@ -181,8 +181,18 @@ def steps_of(
             for at, body, condition in columns
         ]
     return [
-        AtomicStep(pending, at, act, body, condition, expiry_ms) for at, body, condition in columns
+        AtomicStep(pending, at, act, body, cond, expiry_ms, purpose=declared_purpose(request, cond))
+        for at, body, cond in columns
     ]
+
+
+def declared_purpose(request: Write | Atomic, condition: bytes = _NO_CONDITION) -> Purpose:
+    """Return the purpose that a request declares for a key with this condition."""
+    if request.purpose or isinstance(request, Write):
+        return Purpose(request.purpose)
+    if request.kind == AtomicKind.ADD:
+        return Purpose.CACHE if condition == CACHED else Purpose.STATE
+    return Purpose.STATE if request.kind == AtomicKind.INCREMENT else Purpose.UNCHANGED
 
 
 def step_of(
@@ -211,7 +221,8 @@ def step_of(
     expiry_ms = rec.expiry_of(record)
     if request.stage is RequestStage.FILLING:
         return AtomicStep(request, index, Act.ADD, body, CACHED, expiry_ms, tried)
-    return AtomicStep(request, index, Act.SET, body, _NO_CONDITION, expiry_ms, tried)
+    purpose = Purpose(request.purpose)
+    return AtomicStep(request, index, Act.SET, body, b"", expiry_ms, tried, purpose=purpose)
 
 
 @attrs.define(unsafe_hash=True)  # a frozen class takes three times as long to instantiate
@@ -280,30 +291,19 @@ def _marked(step: AtomicStep, held: bytes | None, after: bytes, wall_ms: int) ->
     """Return a step's new record, marked with its purpose; see `protection`."""
     if step.act is Act.TOUCH or not rec.has_value(after):  # a touch keeps the value's stamp
         return after
-    if step.act is Act.INCREMENT:
-        purpose = Purpose.PROTECTED
-    elif step.act is Act.ADD:
-        purpose = _DECLARED.get(step.condition) or protection.purpose_of_conditional(after, wall_ms)
-    elif held is not None and rec.is_visible(held, wall_ms):
-        purpose = protection.inherited_purpose(held, after)
-    else:
-        purpose = Purpose.CACHED
-    return protection.marked(after, purpose)
+    return protection.marked(after, step.purpose or protection.inherited_purpose(held, wall_ms))
 
 
 def _takes_room(
     step: AtomicStep, room: ProtectedRoom, held: bytes | None, after: bytes | None, wall_ms: int
 ) -> bool:
-    """Reserve the protected memory that a step needs, if any. Return False if it is refused."""
-    if after is held or after is None:
+    """Reserve the memory for the state that a step adds, if any. Return False if it is refused."""
+    if after is held or not rec.has_value(after):
         return True
     key = step.request.keys[step.index]
     visible = held if held is not None and rec.is_visible(held, wall_ms) else None
-    share = share_for(key, visible, after, wall_ms)
-    if share is None:
-        return True
-    if step.act is Act.ADD and step.condition in _RESTORES:
-        share = Share.RESTORED
+    is_import = step.act is Act.ADD and step.condition in _RESTORES
+    share = Share.IMPORTS if is_import else Share.WRITES
     return room.take(share, key, visible, after, lambda: step.open)
 
 

@@ -79,7 +79,7 @@ class StepOutcomes:
             self._counters.register_unknown += 1
             self.fail_as_unknown(proposal, step)
         elif result.problem == NO_ROOM and step.room is not None:
-            self._fail(step, FailureCode.FULL, f"{step.room.refuse()}; nothing was done")
+            self._fail(step, FailureCode.FULL, step.room.refuse(step.request.keys[step.index]))
         elif result.problem:
             _note_owners(proposal, step.request)
             self._fail(step, FailureCode.WRONG_VALUE, f"{result.problem}; nothing was changed")

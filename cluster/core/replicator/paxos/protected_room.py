@@ -1,55 +1,38 @@
-"""Limits the memory of counters and locks, which are never evicted (`storage.protection`).
+"""Limits the memory of state, which is never evicted (`storage.protection`).
 
-Invariant: no kind of protected value can use up the memory of a more urgent kind. Each kind is
-refused once all protected values together reach its `Share` of the smallest owner's limit.
+Invariant: state leaves room for the cache. A write that adds state is refused once all state
+together reaches a `Share` of the smallest owner's limit.
 
-Example: hashes with view counts fill 75 % of the memory, and further ones are refused. Permanent
-counters are still created up to 80 %, and a login's rate limit and lock up to 88 %.
+Example: deduplication keys fill 80 % of the memory, and further ones are refused. Existing counters
+are still incremented, the Python client still takes locks, and the rest of the memory is cache.
 """
 
 import enum
 from collections.abc import Callable
+from math import inf
 from typing import Final, NamedTuple
 
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.own_replicas import OwnReplicas
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import STAMP_BYTES
-from cluster.core.storage.protection import adds_data, is_protected, is_short, must_keep
+from cluster.core.storage.memory.state_census import StateGroup, largest_group
+from cluster.core.storage.protection import adds_data
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
 from cluster.core.types import PERMILLE, Stamp
 
-SHORT_LIVED_MS: Final = 3_600_000
+CENSUS_S: Final = 1.0
+"""The minimum time between two searches for the keys that hold most of the state."""
+
+_TOO_LARGE: Final = "allowed: write less at once, or raise --memory-max"
 
 
 class Share(enum.IntEnum):
-    """The permille of the memory limit up to which a kind of protected value is accepted."""
+    """The permille of the memory limit that state may take."""
 
-    LONG = 750
-    """A new or growing long value, such as a hash that holds a counter beside cached data."""
-    LASTING = 800
-    PRESET = 840
-    """The first increment of a number that is already stored."""
-    SHORT_LIVED = 880
-    """A short value that expires within `SHORT_LIVED_MS`."""
-    RESTORED = 900
-    """An imported value. The share is the highest, so that a backup fits."""
-
-
-def share_for(key: bytes, held: bytes | None, after: bytes, wall_ms: int) -> Share | None:
-    """Return the share that limits a write, if any. `held` is the key's unexpired value, or None.
-
-    The Python client's leases are not limited, so that its locks and loads always work.
-    """
-    if not rec.has_value(after) or not must_keep(key, after) or rec.is_client_lease(key, after):
-        return None
-    if held is not None and is_protected(held) and (is_short(after) or not adds_data(held, after)):
-        return None
-    if is_short(after) and 0 < rec.expiry_of(after) <= wall_ms + SHORT_LIVED_MS:
-        return Share.SHORT_LIVED
-    if not adds_data(held, after):
-        return Share.PRESET
-    return Share.LASTING if is_short(after) else Share.LONG
+    WRITES = 800
+    IMPORTS = 900
+    """This is higher, so that the backup of a full node fits."""
 
 
 class _Grant(NamedTuple):
@@ -61,14 +44,19 @@ class _Grant(NamedTuple):
 
 
 class ProtectedRoom:
-    """Admits the protected writes of one coordinator. Its replicas stand in for the owners'.
+    """Admits one coordinator's writes of state. Its replicas stand in for the owners'.
 
     Attributes:
         peer_bytes_max: the size of the local replicas at which the smallest evicting peer is full,
             or 0 if no peer evicts.
     """
 
-    def __init__(self, time: BatchTime, replicas: OwnReplicas) -> None:
+    def __init__(
+        self, time: BatchTime, replicas: OwnReplicas, may_name_keys: Callable[[], bool]
+    ) -> None:
+        self._may_name_keys: Final = may_name_keys
+        self._largest: StateGroup | None = None
+        self._census_at = -inf
         self._time: Final = time
         self._replicas: Final = replicas
         self.peer_bytes_max = 0
@@ -84,6 +72,11 @@ class ProtectedRoom:
             return self.peer_bytes_max
         return min(limit.bytes_max - limit.wasted, self.peer_bytes_max or limit.bytes_max)
 
+    @property
+    def state_bytes_max(self) -> int:
+        """The size of the local state above which clients cannot add more, or 0 for no limit."""
+        return self.bytes_max * Share.WRITES // PERMILLE
+
     def take(
         self,
         share: Share,
@@ -92,13 +85,22 @@ class ProtectedRoom:
         after: bytes,
         is_open: Callable[[], bool],
     ) -> bool:
-        """Reserve memory for a step's record while it is open. Return False if there is none."""
+        """Reserve memory for a step's record while it is open. Return False if there is none.
+
+        `held` is the key's unexpired value, or None. The Python client's leases are not limited, so
+        that its locks and loads always work.
+        """
+        table = self._replicas.table
+        if not table.must_keep(key, after) or rec.is_client_lease(key, after):
+            return True
+        size_bytes = RECORD_OVERHEAD_BYTES + len(key) + STAMP_BYTES + len(after)
+        if held is not None and table.must_keep(key, held):
+            if not adds_data(held, after):
+                return True
+            size_bytes = STAMP_BYTES + len(after) - len(held)
         if (earlier := self._grants.pop(key, None)) is not None:  # a proposal can be repeated
             self._granted_bytes -= earlier.size_bytes
-        size_bytes = RECORD_OVERHEAD_BYTES + len(key) + STAMP_BYTES + len(after)
-        if held is not None and is_protected(held):
-            size_bytes = STAMP_BYTES + len(after) - len(held)
-        room = self.bytes_max * share // PERMILLE - self._replicas.table.protected_bytes
+        room = self.bytes_max * share // PERMILLE - table.protected_bytes
         if self._granted_bytes + size_bytes > room or len(self._grants) > self._grants_max:
             self._end_grants()
         if self._granted_bytes + size_bytes > room:
@@ -122,13 +124,25 @@ class ProtectedRoom:
         self._granted_bytes = sum(grant.size_bytes for grant in self._grants.values())
         self._grants_max = 2 * len(self._grants)
 
-    def refuse(self) -> str:
-        """Count the refusal of a counter or lock, and return the message for it."""
+    def largest_group(self, key: bytes = b"") -> StateGroup | None:
+        """Return the keys that hold most of the state, as far as the writer of `key` may know."""
+        if self._time.now >= self._census_at + CENSUS_S:
+            self._census_at = self._time.now
+            self._largest = largest_group(self._replicas.table)
+        group = self._largest
+        return group if group is None or self._may_name_keys() else group.as_known_from(key)
+
+    def refuse(self, key: bytes) -> str:
+        """Count the refusal of a write that adds state, and return the message for it."""
         if (limit := self._replicas.memory_limit) is not None:
             limit.refusals.value += 1
+        return f"no memory for more state, so nothing was done. {self.explain(key)}"
+
+    def explain(self, key: bytes) -> str:
+        """Tell the writer of a key how much memory state takes, where, and what to change."""
+        group = self.largest_group(key)
         return (
-            "no memory for another counter or lock (incr, add, SET NX): they are never evicted, "
-            f"and take {self._replicas.table.protected_bytes:,} of {self.bytes_max:,} bytes; "
-            "delete some, give them TTLs of up to an hour, store cached values with set, or raise "
-            "--memory-max on all nodes"
+            "Keys from conditional or modifying calls are state, which is never evicted. They take "
+            f"{self._replicas.table.protected_bytes:,} of the {self.state_bytes_max:,} bytes "
+            + (f"allowed, mostly in {group.name}: {group.advice}" if group else _TOO_LARGE)
         )

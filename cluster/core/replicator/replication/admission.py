@@ -35,6 +35,7 @@ from cluster.core.storage import record as rec
 from cluster.core.storage.clock import STAMP_BYTES, is_ballot, stamps_in
 from cluster.core.storage.integers import integer_of_body
 from cluster.core.storage.memory.limit import MemoryLimit
+from cluster.core.storage.protection import Purpose
 from cluster.core.types import KEY_BYTES_MAX, WALL_MS_MAX, Level, bad_key_length
 
 RETRY_AFTER_MS: Final = 50
@@ -229,6 +230,8 @@ def _has_valid_tried_stamps(request: Write | Delete) -> bool:
 def _invalid_write(request: Write, value_max: int) -> tuple[FailureCode, str] | None:
     """Return the error for an invalid set, or None."""
     bodies = request.bodies
+    if request.purpose and (invalid := _invalid_purpose(request)):
+        return invalid
     if len(bodies) != len(request.keys):
         return FailureCode.INVALID, f"{len(bodies)} bodies for {len(request.keys)} keys"
     if not 0 <= request.ttl_ms <= TTL_MS_MAX and request.ttl_ms not in _FIXED_EXPIRIES:
@@ -236,6 +239,14 @@ def _invalid_write(request: Write, value_max: int) -> tuple[FailureCode, str] | 
     if len(set(request.keys)) != len(bodies):
         return FailureCode.INVALID, "a key appears twice in one request"
     return _invalid_bodies(bodies, value_max)
+
+
+def _invalid_purpose(request: Write | Atomic) -> tuple[FailureCode, str] | None:
+    """Return the error for an unknown purpose, or for state at a level that cannot record it."""
+    highest = Purpose.STATE if request.level == Level.LINEARIZABLE else Purpose.CACHE
+    if not 0 <= request.purpose <= highest:
+        return FailureCode.INVALID, f"purpose {request.purpose} is not valid at this level"
+    return None
 
 
 def _invalid_bodies(bodies: Sequence[bytes], value_max: int) -> tuple[FailureCode, str] | None:
@@ -251,6 +262,8 @@ def _invalid_bodies(bodies: Sequence[bytes], value_max: int) -> tuple[FailureCod
 
 def _invalid_atomic(request: Atomic, settings: Settings) -> tuple[FailureCode, str] | None:
     """Return the error for an invalid atomic operation, or None."""
+    if request.purpose and (invalid := _invalid_purpose(request)):
+        return invalid
     is_fill = request.level == Level.QUORUM and request.kind == AtomicKind.ADD
     if request.level != Level.LINEARIZABLE and not (is_fill and CACHED in request.conditions):
         return FailureCode.INVALID, "an atomic operation has level 4 LINEARIZABLE"

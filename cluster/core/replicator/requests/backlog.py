@@ -9,7 +9,7 @@ start in order, except that LINEARIZABLE writes have separate queues and need a 
 memory. Evicting a register frees no memory for minutes (`eviction.registers`), and other writes
 must not wait for that. Registers admitted by other coordinators can still use up the memory that is
 reserved for other writes. While the evictor finds no victim for that reason, other writes may use
-memory up to `MemoryLimit.high_max`, and counters and locks up to the limit itself.
+memory up to `MemoryLimit.high_max`, and state up to the limit itself.
 
 When a large write is next in line, the others wait behind it, so that small writes cannot starve
 it. Requests that need no additional memory never wait: reads, deletes, increments of stored
@@ -30,7 +30,6 @@ from typing import Final
 import attrs
 
 from cluster.core.messages.operations import (
-    PROTECTED,
     Atomic,
     AtomicKind,
     ClientRequest,
@@ -43,11 +42,12 @@ from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.request import PendingRequest, RequestStage
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.own_replicas import OwnReplicas
-from cluster.core.replicator.paxos.atomic import added_by
+from cluster.core.replicator.paxos.atomic import added_by, declared_purpose
+from cluster.core.replicator.paxos.protected_room import ProtectedRoom
 from cluster.core.replicator.requests.reply_cache import SessionReplies
 from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage.memory.limit import MemoryLimit
-from cluster.core.storage.protection import is_protected
+from cluster.core.storage.protection import Purpose
 from cluster.core.storage.record import (
     ENCODING_BYTES,
     EXPIRY_BYTES,
@@ -92,7 +92,7 @@ class Lane(enum.Enum):
     ORDINARY = enum.auto()
     REGISTERS = enum.auto()
     PROTECTED = enum.auto()
-    """Counters and locks, which must not wait behind a flood of cached registers."""
+    """State, which must not wait behind a flood of cached registers."""
 
 
 @attrs.frozen(eq=False)
@@ -112,8 +112,14 @@ class Backlog:
     """The waiting writes of one node. Times are seconds on its clock."""
 
     def __init__(
-        self, settings: Settings, time: BatchTime, routes: Routes, replicas: OwnReplicas
+        self,
+        settings: Settings,
+        time: BatchTime,
+        routes: Routes,
+        replicas: OwnReplicas,
+        state: ProtectedRoom,
     ) -> None:
+        self._state: Final = state
         self._settings: Final = settings
         self._time: Final = time
         self._routes: Final = routes
@@ -154,7 +160,7 @@ class Backlog:
         grows = self._growth(request)
         if grows <= 0 or grows > memory_limit.begins_max // FILLS_SHARE:
             return False  # it needs no memory, or too much to wait for
-        if isinstance(request, Atomic) and self._is_protected(request):
+        if lane is Lane.REGISTERS and self._writes_state(request):
             lane = Lane.PROTECTED
         if not self.waiting and self._claim(grows, memory_limit, lane):
             return False
@@ -252,6 +258,8 @@ class Backlog:
             memory_limit.refusals.value += 1
             why = memory_limit.why_full(each.grows)
             text = f"node {self._settings.node_id} {why}; nothing was done"
+            if self._replicas.table.protected_bytes > self._state.state_bytes_max:
+                text += f". {self._state.explain(each.request.keys[0])}"
             refused = Refused(each.request.request_id, FailureCode.FULL, text)
             yield each.session, each.request, refused
 
@@ -272,11 +280,15 @@ class Backlog:
             memory_limit.wanted_by_registers -= each.grows
         return each
 
-    def _is_protected(self, request: Atomic) -> bool:
-        """Return whether a request writes only counters and locks."""
+    def _writes_state(self, request: Write | Atomic) -> bool:
+        """Return whether a request writes only values that are never evicted."""
+        if isinstance(request, Write):
+            return request.purpose > Purpose.CACHE
         if request.kind == AtomicKind.COMMAND:
-            return all(map(is_protected, filter(None, self._added_by_commands(request))))
-        return request.kind == AtomicKind.INCREMENT or PROTECTED in request.conditions
+            added = zip(request.keys, self._added_by_commands(request), strict=True)
+            return all(self._replicas.table.must_keep(key, each) for key, each in added if each)
+        conditions = request.conditions or [b""]
+        return all(declared_purpose(request, each) > Purpose.CACHE for each in conditions)
 
     def _added_by_commands(self, request: Atomic) -> Iterator[bytes | None]:
         """Yield for each key the record with which Redis commands would add data, or None."""

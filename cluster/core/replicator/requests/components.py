@@ -139,7 +139,7 @@ class CoordinatorParts:
 
         # Admission, and the steps between a request's stages.
         self.admission: Final = Admission(settings, time, routes, counters)
-        self.backlog: Final = Backlog(settings, time, routes, replicas)
+        self.backlog: Final = Backlog(settings, time, routes, replicas, self.intake.protected_room)
         self.expiries: Final = Expiries(time, routes, replicas, writes, self.intake)
         self.undecided: Final = UndecidedGuesses(time, routes, reads, writes, new_id)
 

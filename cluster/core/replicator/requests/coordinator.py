@@ -255,6 +255,7 @@ class Coordinator:
             stage,
         )
         pending.ttl_ms = getattr(request, "ttl_ms", 0)
+        pending.purpose = getattr(request, "purpose", 0)
         self._begun += 1
         groups = self.routes.groups_of(request.keys)
         if request.level == Level.LINEARIZABLE:

@@ -41,6 +41,7 @@ class EvictingTable(RecordTable):
         partitions: int = VIRTUAL_NODES_DEFAULT,
         *,
         slots: int = 1,
+        cache_databases: tuple[int, ...] = (),
     ) -> None:
         """Create an empty table.
 
@@ -48,8 +49,9 @@ class EvictingTable(RecordTable):
             popularity: counts how often keys are used.
             partitions: the number of partitions in the ring.
             slots: the number of watermarks per partition.
+            cache_databases: the value of `--resp-evict`.
         """
-        super().__init__(partitions)
+        super().__init__(partitions, cache_databases)
         self.popularity: Final = popularity
         self.watermarks: Final = Watermarks(partitions, slots)
         self.evictions: Final = EvictionLog()

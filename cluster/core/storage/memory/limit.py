@@ -16,7 +16,7 @@ only for client writes, and only while the process would otherwise outgrow its p
 
 Rows and reserved keys (`reserved_keys`) are always accepted. Instead, a node tells leaders that it
 is full: above `bytes_max` if nothing can be evicted, always above `hard_max`, and when the rows
-exceed `ROWS_PERMILLE`. It tells a leader of release 0.10.0 by refusing a room key.
+exceed `ROWS_PERMILLE`.
 
 Records that a node pulls while recovering a partition (`recovery`) are also accepted without a
 check. The node cannot vote until it holds them, so refusing them would make them unavailable for as
@@ -32,7 +32,7 @@ from math import inf
 from typing import Final
 
 from cluster.core.messages.operations import Origin
-from cluster.core.reserved_keys import PREFIX, ROOM_PREFIX
+from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage.clock import is_ballot
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.formerly_evicting_table import FormerlyEvictingTable
@@ -56,7 +56,7 @@ HIGH_PERMILLE: Final = 1050
 """`high_max` in permille of `bytes_max`."""
 
 ROWS_PERMILLE: Final = 850
-"""On a node that evicts, rows may take this share of the memory that counters and locks leave. The
+"""On a node that evicts, rows may take this share of the memory that state leaves. The
 rest lets the workers of a full queue use the cache and take locks.
 """
 
@@ -208,8 +208,6 @@ class MemoryLimit:
         """
         table = self._table
         if keys and keys[0].startswith(PREFIX) and all(key.startswith(PREFIX) for key in keys):
-            if origin == Origin.CLIENT and keys[0].startswith(ROOM_PREFIX):
-                return self.has_room_for_rows() or self._refuse()
             return self.has_room_for_needed(keys, records)
         is_strict = origin == Origin.CLIENT and not self.evicts
         limit = self.bytes_max - self.wasted if is_strict else self.hard_max
@@ -313,21 +311,18 @@ class MemoryLimit:
                 f"{full} and does not evict while other nodes have far more memory: give it the "
                 "same --memory-max"
             )
-        if (markers := self._table.counted_marker_bytes) > self.bytes_max // BLAMED_SHARE:
+        table = self._table
+        if self.is_blocked or table.counted_marker_bytes > self.bytes_max // BLAMED_SHARE:
             return (
-                f"{full}, with {markers:,} bytes for deleted, expired or evicted keys, which are "
-                "purged within minutes if all their owners are up: start any that are down, or "
-                "raise --tombstone-bytes-max"
+                f"{full}, and has no room for more markers of deleted, expired or evicted keys. "
+                f"These take {table.marker_bytes:,} bytes, and are purged within minutes if all "
+                "their owners are up: start any that are down, or raise --tombstone-bytes-max"
             )
-        if self.evicts and not self.can_make_room:
-            what = "data from the ordered databases" if self._table.reserved else "counters"
-            return f"{full} and has nothing to evict: delete {what}, or raise --memory-max"
         if self.evicts:
             more = f"{grows:,} bytes" if grows else "memory"
-            return (
-                f"{full} and cannot free {more} for this write: raise --memory-max, write less at "
-                "once, or hold fewer counters and locks, which are not evicted"
-            )
+            why = f"cannot free {more}" if self.can_make_room else "has nothing to evict"
+            what = "data from the ordered databases" if table.row_bytes else "keys that are state"
+            return f"{full} and {why}: delete {what}, write less at once, or raise --memory-max"
         return f"{full} and eviction is off: delete keys, raise --memory-max, or set --eviction lfu"
 
 
@@ -339,7 +334,12 @@ def _adds_no_data(held: bytes | None, record: bytes) -> bool:
 
 
 def make_table(
-    partitions: int, bytes_max: int, *, evicts: bool, saved_slots: int = 0
+    partitions: int,
+    bytes_max: int,
+    *,
+    evicts: bool,
+    saved_slots: int = 0,
+    cache_databases: tuple[int, ...] = (),
 ) -> RecordTable:
     """Create the kind of table that these memory settings require.
 
@@ -348,14 +348,15 @@ def make_table(
         bytes_max: the memory limit for records, or 0 for no limit.
         evicts: whether the node evicts records when the limit is reached.
         saved_slots: the number of watermarks per partition on the node's disk, or 0 if it has none.
+        cache_databases: the value of `--resp-evict`.
     """
     is_evicting = bytes_max > 0 and evicts
     if not (is_evicting or saved_slots):
-        return RecordTable(partitions)
+        return RecordTable(partitions, cache_databases)
     popularity = Popularity(_counters_for(bytes_max))
-    if is_evicting:
-        return EvictingTable(popularity, partitions, slots=slots_for(partitions, bytes_max))
-    return FormerlyEvictingTable(popularity, partitions, slots=saved_slots)
+    kind = EvictingTable if is_evicting else FormerlyEvictingTable
+    slots = slots_for(partitions, bytes_max) if is_evicting else saved_slots
+    return kind(popularity, partitions, slots=slots, cache_databases=cache_databases)
 
 
 def _counters_for(bytes_max: int) -> int:

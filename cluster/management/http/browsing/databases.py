@@ -16,6 +16,7 @@ from cluster.client.values import encode_key
 from cluster.core.globs import escaped, matcher
 from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.core.reserved_keys import DATABASES as ORDERED
+from cluster.core.reserved_keys import database_of
 from cluster.core.storage.record import has_value
 from cluster.errors import ClusterError
 from cluster.gateway.arguments import Arguments
@@ -25,7 +26,7 @@ from cluster.management.http.batch_endpoints import BatchEndpoints
 from cluster.management.http.browsing.ordered import BrowsedOrdered
 from cluster.management.http.data_endpoints import DataEndpoints
 from cluster.management.http.key_patterns import checked_pattern
-from cluster.redis.port.keyspace import database_of, prefix_of
+from cluster.redis.port.keyspace import prefix_of
 
 PAGE_KEYS_MAX: Final = 3 * LISTED_KEYS_MAX
 """Most keys of a page. In a large cluster the owners together list more than one of them may."""

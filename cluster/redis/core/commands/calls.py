@@ -53,7 +53,15 @@ from cluster.redis.core.commands.packed import (
     collection_of,
 )
 from cluster.redis.core.commands.syntax import misuse_of
-from cluster.redis.core.commands.table import COMMANDS, FUNCTIONS, RedisCommand, Trait
+from cluster.redis.core.commands.table import (
+    COMMANDS,
+    FUNCTIONS,
+    STEP,
+    TAKE,
+    RedisCommand,
+    Trait,
+    kind_of,
+)
 
 Call: TypeAlias = Sequence[bytes]
 """The name of a command in small letters, and its arguments without the key."""
@@ -96,6 +104,10 @@ _UINT32_BYTES: Final = 4
 _UINT64_BYTES: Final = 8
 _size_at: Final = struct.Struct(">I").unpack_from
 _INCOMPLETE: Final = "the calls are not complete"
+_KEEP_OR_DELETE: Final = frozenset(
+    b"expire pexpire expireat pexpireat persist getex del unlink getdel".split()
+)
+"""The commands that write a key without storing a value."""
 
 
 class CallError(CoreError):
@@ -221,6 +233,11 @@ def execute(calls: Sequence[Call], cell: KeyCell, *, is_sent: bool = False) -> C
         answers.append(answer)
     cell.release()
     return CallOutcome(cell.body, cell.expiry_ms, cell.is_changed, answers)
+
+
+def modifies(call: Call) -> bool:
+    """Whether a call stores a value conditionally, or changes one. Its key then becomes state."""
+    return call[0] not in _KEEP_OR_DELETE and kind_of(call[0], call) in (STEP, TAKE)
 
 
 def calls_that_store(cell: KeyCell, before: KeyCell) -> list[Call]:

@@ -10,6 +10,7 @@ from contextlib import aclosing
 from typing import Any, Final, TypeAlias
 
 from cluster.config.redis_ports import PortKind
+from cluster.core.reserved_keys import database_of
 from cluster.core.storage.record import expiry_of, is_visible
 from cluster.core.telemetry.history import total_of
 from cluster.errors import ClusterError
@@ -19,7 +20,7 @@ from cluster.redis.channels import Channels
 from cluster.redis.core.versions import version_in
 from cluster.redis.port.client import RespClient
 from cluster.redis.port.cluster_queries import ClusterQueries
-from cluster.redis.port.keyspace import DATABASES, Keyspace, database_of
+from cluster.redis.port.keyspace import DATABASES, Keyspace
 from cluster.redis.port.reports.server import Reports
 
 FEW_KEYS: Final = 1_000

@@ -11,9 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.core.messages.operations import Delete, FailureCode, Refused, Write, WriteReply
-from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.eviction.evictor import PATIENCE_MS, deciding_owner
-from cluster.core.replicator.eviction.spared import SparedGroups
 from cluster.core.replicator.eviction.victims import VictimSampler, eviction_marker
 from cluster.core.ring.decisions import begin
 from cluster.core.ring.ring import RingView
@@ -36,10 +34,7 @@ def record(hlc, boot=1, expiry_ms=0, value=b"v"):
 
 
 def sampler_of(table):
-    spared = SparedGroups(BatchTime(), table, lambda *_: True)
-    spared.refresh()
-    rng = random.Random(1)
-    return VictimSampler(table, table.popularity, rng, spared.may_evict, lambda *_: True, ())
+    return VictimSampler(table, table.popularity, random.Random(1), lambda *_: True, ())
 
 
 # --------------------------------------------------------------------------- one record
@@ -122,7 +117,7 @@ def test_only_what_has_a_value_is_drawn():
 def test_unread_locks_do_not_make_every_value_popular():
     table = make_table(8, 1 << 20, evicts=True)
     locks = [b"lock %d" % number for number in range(400)]
-    lock = marked(make(ballot(2, 1), b"\x01holder"), Purpose.PROTECTED)
+    lock = marked(make(ballot(2, 1), b"\x01holder"), Purpose.STATE)
     table.apply_many(locks, [rec.rewritten_as(lock, ballot(2, 1))] * 400)
     cold, hot = ([b"%b %d" % (name, number) for number in range(50)] for name in (b"cold", b"hot"))
     table.apply_many(cold + hot, [record(1)] * 100)
@@ -135,16 +130,17 @@ def test_unread_locks_do_not_make_every_value_popular():
 
 
 def table_of_pages_and_flags(partitions, pages, flags):
-    """Return a table with cached pages and short values, which are spared."""
+    """Return a table with cached pages, and flags that are state."""
     table = make_table(partitions, 1 << 30, evicts=True)
     page = record(1, expiry_ms=NOW_MS, value=bytes(200 + 200 * flags // pages))
     table.apply_many([b"page %d" % number for number in range(pages)], [page] * pages)
-    table.apply_many([b"flag %d" % number for number in range(flags)], [record(1)] * flags)
+    flag = rec.rewritten_as(marked(make(ballot(2, 1), b"\x01v"), Purpose.STATE), ballot(2, 1))
+    table.apply_many([b"flag %d" % number for number in range(flags)], [flag] * flags)
     return table
 
 
 @pytest.mark.parametrize(("pages", "flags"), [(10, 40), (10, 1_000), (1_000, 500)])
-def test_spared_values_do_not_count_towards_the_share_of_a_node(pages, flags):
+def test_state_does_not_count_towards_the_share_of_a_node(pages, flags):
     table = table_of_pages_and_flags(16, pages, flags)
     page_bytes = RECORD_OVERHEAD_BYTES + len(b"page 100") + len(table.get(b"page 0"))
     sampler = sampler_of(table)
@@ -152,7 +148,7 @@ def test_spared_values_do_not_count_towards_the_share_of_a_node(pages, flags):
     assert statistics.mean(estimates) == pytest.approx(pages * page_bytes, rel=0.1)
 
 
-def test_partitions_of_only_spared_values_do_not_leave_a_popular_value_without_rivals():
+def test_partitions_of_only_state_do_not_leave_a_popular_value_without_rivals():
     table = table_of_pages_and_flags(1024, 30, 900)
     table.popularity.note([b"page 0"] * 10 * SAMPLED)
     sampler = sampler_of(table)

@@ -12,7 +12,7 @@ from cluster.core.replicator.eviction.registers import MARKER_BYTES, UNDER_WAY_M
 from cluster.core.replicator.paxos.atomic import Act, AtomicStep, execute_steps
 from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.storage import record as rec
-from cluster.core.storage.clock import HybridClock, ballot, is_ballot, stamp
+from cluster.core.storage.clock import HybridClock, Mark, ballot, is_ballot, marked_stamp, stamp
 from cluster.core.storage.integers import body_of_integer, integer_of_body
 from cluster.core.storage.memory.limit import make_memory_limit, make_table
 from cluster.core.types import COUNTER_BITS, Level
@@ -299,7 +299,9 @@ def test_few_are_under_way_at_a_time(full):
 def test_large_registers_are_evicted_when_the_room_for_markers_is_used_up():
     cluster = FullCluster()
     for number in range(120):
-        request = cluster.atomic("n1", AtomicKind.ADD, [b"page %d" % number], b"\1" * 1000)
+        request = cluster.atomic(
+            "n1", AtomicKind.ADD, [b"page %d" % number], b"\1" * 1000, condition=CACHED
+        )
         while cluster.reply(request) is None:
             cluster.make_room(0.01)
         assert cluster.reply(request).stamps != [b""]
@@ -320,7 +322,7 @@ def flooded(permille):
     for number in count():
         if table.held_bytes * 1000 > LIMIT * permille:
             break
-        register = rec.make(ballot(5 << COUNTER_BITS, 1), b"\x021")
+        register = rec.make(marked_stamp(ballot(5 << COUNTER_BITS, 1), Mark.CACHE), b"\x021")
         marker = rec.tombstone(rec.stamp_of(register))
         table.apply(b"numeral %d" % number, register if number % 3 else marker)
     cluster.make_room(3.0)

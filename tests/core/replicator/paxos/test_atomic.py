@@ -10,8 +10,9 @@ from cluster.core.messages.operations import CACHED
 from cluster.core.replicator.common.request import ATOMIC, PendingRequest, RequestStage
 from cluster.core.replicator.paxos.atomic import Act, AtomicStep, below, execute_steps
 from cluster.core.storage import record as rec
-from cluster.core.storage.clock import ballot, cached_stamp, protected_stamp, stamp
+from cluster.core.storage.clock import Mark, ballot, marked_stamp, stamp
 from cluster.core.storage.integers import INTEGER_MAX, INTEGER_MIN, body_of_integer, integer_of_body
+from cluster.core.storage.protection import Purpose
 from cluster.core.types import Level
 
 WALL_MS = 1_000_000
@@ -26,11 +27,15 @@ DELETED = rec.tombstone(OLD)
 ABSENT = [None, EXPIRED, DELETED, rec.expiry_marker(EXPIRED)]
 
 
-def step(act, body=b"", condition=b"", ttl_ms=0):
+def step(act, body=b"", condition=b"", ttl_ms=0, purpose=None):
     request = PendingRequest(
         ATOMIC, 1, 1, Level.LINEARIZABLE, 1.0, 0.0, [b"k"], RequestStage.PROPOSING
     )
-    return AtomicStep(request, 0, act, body, condition, WALL_MS + ttl_ms if ttl_ms else 0)
+    if purpose is None:
+        is_state = act is Act.INCREMENT or (act is Act.ADD and condition != CACHED)
+        purpose = Purpose.STATE if is_state else Purpose.UNCHANGED
+    expiry_ms = WALL_MS + ttl_ms if ttl_ms else 0
+    return AtomicStep(request, 0, act, body, condition, expiry_ms, purpose=purpose)
 
 
 def execute(act, held, *args, **kwargs):
@@ -46,7 +51,7 @@ def execute(act, held, *args, **kwargs):
 
 def cached(at, body, expiry_ms=0):
     """Return the record of a short value that a step has written as cached data."""
-    return rec.rewritten_as(rec.make(cached_stamp(at), body, expiry_ms), at)
+    return rec.rewritten_as(rec.make(marked_stamp(at, Mark.CACHE), body, expiry_ms), at)
 
 
 def written_by(act, held, *args, **kwargs):
@@ -182,11 +187,11 @@ def test_steps_that_are_taken_together_see_each_other_and_have_stamps_of_their_o
     sums = [integer_of_body(rec.body_of(result.record)) for _, result in results]
     assert sums == [1, 2, 3, 3]
     assert [result.stamp for _, result in results] == [
-        *(protected_stamp(below(BALLOT, later)) for later in (3, 2, 1)),
+        *(marked_stamp(below(BALLOT, later), Mark.STATE) for later in (3, 2, 1)),
         b"",
     ]
     assert rec.stamp_of(record) == BALLOT
-    assert rec.value_stamp_of(record) == protected_stamp(below(BALLOT, 1)), (
+    assert rec.value_stamp_of(record) == marked_stamp(below(BALLOT, 1), Mark.STATE), (
         "the last writer's stamp"
     )
     rec.check(record, 1000)

@@ -17,9 +17,7 @@ class Site:
     def __init__(self, seed):
         self.rng = random.Random(seed)
         self.table = table = make_table(PARTITIONS, LIMIT, evicts=True)
-        self.sampler = VictimSampler(
-            table, table.popularity, self.rng, lambda _, x: rec.has_value(x), lambda *_: True, ()
-        )
+        self.sampler = VictimSampler(table, table.popularity, self.rng, lambda *_: True, ())
         self.writes = 0
         for _ in range(40):
             self.miss_rate(version=0)

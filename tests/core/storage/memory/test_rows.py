@@ -3,7 +3,7 @@
 import pytest
 
 from cluster.core.messages.operations import Origin
-from cluster.core.reserved_keys import PREFIX, ROOM_PREFIX
+from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.storage.memory.container import ContainerLimit
@@ -26,7 +26,7 @@ PAGE_KEY = PREFIX + b"16:page:1"
         (2 * LIMIT, False, True, True),
     ],
 )
-def test_leaders_of_both_releases_get_the_same_answer(
+def test_rows_fit_while_the_node_can_make_room_for_them(
     held_bytes, can_make_room, is_undersized, has_room
 ):
     table = RecordTable()
@@ -36,7 +36,6 @@ def test_leaders_of_both_releases_get_the_same_answer(
     table.apply_many([b"cached"], [RECORD + bytes(held_bytes - LIMIT // 2)])
     table.count_rows(held_bytes - table.held_bytes)
     assert limit.has_room_for_rows() == has_room
-    assert limit.has_room_for([ROOM_PREFIX + b"a"], [RECORD], Origin.CLIENT) == has_room
     assert limit.has_room_for([PAGE_KEY], [RECORD], Origin.CLIENT) != is_undersized
     assert limit.refuses_rows() == is_undersized
 

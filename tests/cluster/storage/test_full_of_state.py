@@ -1,4 +1,4 @@
-"""Nodes whose memory is full of counters: they refuse new ones, and still cache other values."""
+"""Nodes whose memory is full of state: they refuse more, and still cache other values."""
 
 from contextlib import suppress
 
@@ -44,29 +44,27 @@ SMALL = {"memory_max_bytes": 22_000, "value_max_bytes": 1_000, **QUIET}
 
 @pytest.mark.swarm
 @virtual()
-async def test_lasting_counters_and_locks_are_refused_and_everything_else_works():
+async def test_more_state_is_refused_and_everything_else_works():
     async with redis_cluster(1, **SMALL) as cluster, cluster.client() as cache:
         say = await talker(cluster)
         assert await say("SET held token NX") == "OK"
-        await cache.set("preset", 1000)
+        await cache.set("preset", 1000, evictable=False)
         assert await cache.update("balance", lambda _: 10) == 10
         counters = await fill(cache)
         with pytest.raises(StoreFull):
-            await cache.update("new", lambda _: 10)
-        with pytest.raises(StoreFull, match=r"never evicted.*--memory-max"):
-            await cache.add("lock", "token")
+            await cache.update("new", lambda _: "v" * 50)
+        with pytest.raises(StoreFull, match=r"never evicted.*'counter:'.*evictable=True"):
+            await cache.add("lock", "t" * 50)
         with pytest.raises(StoreFull):
-            await RateLimit(cache, "exports", 5, per=86_400).hit("ann")
-        assert await RateLimit(cache, "logins", 5, per=60).hit("ann")
-        assert await say("SET login token NX EX 30") == "OK"
+            await RateLimit(cache, "exports", 5, per=60).hit("ann")
         assert await cache.incr("preset") == 1001
-        for line in ("INCR new", "HINCRBY new field 1"):
+        for line in (f"INCR {'n' * 50}", f"HINCRBY new {'f' * 50} 1", f"APPEND held {'t' * 200}"):
             assert str(await say(line)).startswith("-OOM")
         assert await cache.get("new") is None
         assert (await metric(cluster, "full_refusals_total"))[0] >= 5
         async with cache.lock("report"):
             for number in range(40):
-                assert await cache.add(f"page:{number}", "p" * 300)
+                assert await cache.add(f"page:{number}", "p" * 300, evictable=True)
                 assert await cache.get(f"page:{number}")
                 await trio.sleep(0.1)
         assert sum(await metric(cluster, "evicted_total")) > 20
@@ -125,50 +123,90 @@ async def test_without_a_majority_other_records_make_room():
         assert set(counted) == {2}
 
 
+async def flood(cache):
+    """Write four times as much cache as fits, and read it, so that unread keys are evicted."""
+    for number in range(130):
+        await cache.set(f"page:{number}", "p" * 500)
+        for _ in range(4):
+            await cache.get(f"page:{number}")
+        await trio.sleep(0.05)
+
+
 @pytest.mark.swarm
-@pytest.mark.parametrize("ttl", [" EX 60", " EX 1209600", ""])
 @virtual()
-async def test_a_flood_of_set_nx_is_evicted_and_leaves_locks_and_start_values(ttl):
-    options = SMALL | {"memory_max_bytes": 40_000}
+async def test_each_call_writes_state_or_cache_unless_it_declares_the_other():
+    async def load():
+        return 1
+
+    calls = {
+        "set": lambda key, **more: cache.set(key, 1, **more),
+        "set_many": lambda key, **more: cache.set_many({key: 1}, **more),
+        "get_or_load": lambda key, **more: cache.get_or_load(key, load, **more),
+        "add": lambda key, **more: cache.add(key, 1, **more),
+        "add_many": lambda key, **more: cache.add_many({key: 1}, **more),
+        "replace": lambda key, **more: cache.replace(key, 1, **more),
+        "update": lambda key, **more: cache.update(key, lambda _: 1, **more),
+        "incr": lambda key, **more: cache.incr(key, **more),  # noqa: PLW0108 - `cache` is bound later
+        "decr": lambda key, **more: cache.decr(key, **more),
+        "incr_many": lambda key, **more: cache.incr_many({key: 1}, **more),
+    }
+    async with memory_cluster(1, **SMALL) as cluster, cluster.client() as cache:
+        expected = {}
+        for name, call in calls.items():
+            for evictable in (None, True, False):
+                key = f"{name}:{evictable}"
+                if name == "replace":
+                    await cache.set(key, 0)
+                await call(key, evictable=evictable)
+                is_plain = name in ("set", "set_many", "get_or_load")
+                expected[key] = not (is_plain if evictable is None else evictable)
+        for evictable in (None, True):
+            await cache.add(key := f"overwritten:{evictable}", "processing")
+            await cache.set(key, "r" * 500, evictable=evictable)
+            expected[key] = not evictable
+        await flood(cache)
+        assert {key: await cache.exists(key) for key in expected} == expected
+
+
+@pytest.mark.swarm
+@pytest.mark.parametrize("database", [0, 1])
+@pytest.mark.parametrize("is_declared", [False, True])
+@virtual()
+async def test_a_flood_of_set_nx_is_refused_unless_its_database_is_a_cache(database, is_declared):
+    options = SMALL | {"resp_evict": (database,) if is_declared else (5,)}
     async with redis_cluster(1, **options) as cluster, cluster.client() as cache:
         say = await talker(cluster)
-        await cache.set("order", 1000)
-        for line in ("SET job token NX EX 600", "SET login token NX EX 50", "HSET stats views 7"):
-            await say(line)
-        for number in range(300):
-            assert await say(f"SET session:{number:0100} data NX{ttl}") == "OK"
-            await trio.sleep(0.02)
-        assert sum(await metric(cluster, "evicted_total")) > 100
-        assert await say("MGET job login") == [b"token", b"token"]
-        assert (await cache.incr("order"), await say("HINCRBY stats views 1")) == (1001, 8)
-
-
-@pytest.mark.swarm
-@virtual()
-async def test_hashes_with_counters_leave_room_for_other_counters():
-    async with redis_cluster(1, **SMALL) as cluster:
-        say = await talker(cluster)
+        await cache.add("native", "lock")
+        await say("SELECT 2")
+        await say("SET job token NX EX 600")
+        await say(f"SELECT {database}")
         answers = []
-        for number in range(30):
-            await say(f"HSET article:{number} body {'b' * 500}")
-            answers.append(await say(f"HINCRBY article:{number} views 9"))
+        for number in range(100):
+            answers.append(str(await say(f"SET :1:session:{number} {'d' * 300} NX EX 1209600")))
             await trio.sleep(0.05)
-        assert answers[0] == 9
-        assert str(answers[-1]).startswith("-OOM")
-        lines = "HINCRBY article:0 views 1", "INCR attempts", "EXPIRE attempts 60"
-        assert [await say(line) for line in lines] == [10, 1, 1]
+        if is_declared:
+            assert set(answers) == {"OK"}
+        else:
+            assert answers[-1].startswith("-OOM")
+            assert f"Redis database {database}, in keys that begin with ':1:session:'" in answers[-1]
+            assert f"--resp-evict {database}" in answers[-1]
+            keys = [f":1:session:{number}" for number in range(answers.count("OK"))]
+            assert await say(f"EXISTS {' '.join(keys)}") == len(keys)
+        status = await cache.control("status")
+        assert bool(status["largest_state"]) != is_declared
+        await say("SELECT 2")
+        assert (await say("GET job"), await cache.get("native")) == (b"token", "lock")
 
 
 @pytest.mark.swarm
 @virtual()
-async def test_add_declares_whether_a_value_may_be_evicted():
-    async with memory_cluster(1, **SMALL) as cluster, cluster.client() as cache:
-        assert await cache.add("state", "s" * 500, ttl=600, evictable=False)
-        for number in range(200):
-            assert await cache.add(f"title:{number}", "short", ttl=600, evictable=True)
-            await trio.sleep(0.02)
-        assert sum(await metric(cluster, "evicted_total")) > 50
-        assert await cache.get("state") == "s" * 500
+async def test_a_pipeline_that_begins_with_a_plain_set_can_write_state():
+    async with redis_cluster(1, **SMALL) as cluster, cluster.client() as cache:
+        say = await talker(cluster)
+        for line in ("MULTI", "SET order 1000", "INCR order", "EXEC"):
+            await say(line)
+        await flood(cache)
+        assert await say("INCR order") == 1002
 
 
 @pytest.mark.swarm
@@ -177,7 +215,7 @@ async def test_counters_and_locks_do_not_wait_behind_registers_that_cannot_be_ev
     options = SMALL | {"tombstone_max_bytes": 0}
     async with redis_cluster(1, **options) as cluster, cluster.client(timeout=1) as cache:
         say = await talker(cluster)
-        with pytest.raises(StoreFull):  # noqa: PT012
+        with pytest.raises(StoreFull, match="--tombstone-bytes-max"):  # noqa: PT012
             for number in range(200):
                 await cache.add(f"title:{number}", "short", ttl=600, evictable=True)
         assert await cache.incr("attempts:" + "a" * 20, ttl=60) == 1
@@ -229,10 +267,6 @@ async def test_the_smallest_node_limits_the_counters(large):
 async def test_a_backup_at_the_limit_for_counters_fits_a_node_of_the_same_size(tmp_path, flags):
     async with memory_cluster(1, **SMALL) as cluster, cluster.client() as cache:
         counters = await fill(cache)
-        with suppress(StoreFull):
-            for number in range(50):
-                counters[f"brief:{number}"] = await cache.incr(f"brief:{number}", ttl=600)
-        assert 5 < sum(key.startswith("brief") for key in counters) < 50
         assert (await run(cluster, "export", tmp_path / "keys")).code == 0
     async with memory_cluster(1, **SMALL) as cluster, cluster.client() as cache:
         assert (await run(cluster, "import", tmp_path / "keys", *flags)).code == 0

@@ -1,19 +1,20 @@
-"""Which steps write a counter or a lock, and how its record tells that."""
+"""Which steps write state, and how its record shows that."""
 
 import pickle
+import random
 from itertools import pairwise
 
 import msgpack
 import pytest
 
-from cluster.core.messages.operations import CACHED, PROTECTED, RESTORED, RESTORED_OVER, UNDECLARED
+from cluster.core.messages.operations import CACHED, PROTECTED, RESTORED, RESTORED_OVER
 from cluster.core.replicator.paxos.acceptor import STRIDE
 from cluster.core.replicator.paxos.atomic import Act, AtomicStep, execute_steps
 from cluster.core.storage import claims
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import ballot, boot_of, hlc_of, stamp
 from cluster.core.storage.integers import body_of_integer
-from cluster.core.storage.protection import Purpose, adds_data, is_protected, purpose_of
+from cluster.core.storage.protection import Purpose, adds_data, is_state, must_keep, purpose_of
 from cluster.core.storage.table import RecordTable
 from cluster.core.types import COUNTER_BITS
 from cluster.redis.core.commands.calls import body_of_calls, version_of
@@ -57,7 +58,7 @@ def command(*lines, version=None):
 @pytest.mark.parametrize("body", SHAPES)
 def test_the_operation_decides_whether_a_value_is_a_lock_and_its_shape_does_not(body):
     loaded = step(Act.REPLACE, body, b"\0" + claims.token_of(CLAIM), TTL_MS)
-    assert is_protected(record_after(None, add(body)))
+    assert is_state(record_after(None, add(body)))
     for value in (
         record_after(CLAIM, loaded),
         record_after(CLAIM, loaded, step(Act.REPLACE, body, ttl_ms=TTL_MS)),
@@ -68,7 +69,7 @@ def test_the_operation_decides_whether_a_value_is_a_lock_and_its_shape_does_not(
             rec.make(stamp(1 << COUNTER_BITS, 1), body, END_MS), step(Act.TOUCH, ttl_ms=2 * TTL_MS)
         ),
     ):
-        assert not is_protected(value)
+        assert not is_state(value)
 
 
 def test_a_loaded_text_of_16_hexadecimal_digits_is_no_lease():
@@ -77,105 +78,99 @@ def test_a_loaded_text_of_16_hexadecimal_digits_is_no_lease():
     assert rec.is_lease(rec.as_seen(record_after(None, add(rec.lease_body(1))), WALL_MS))
 
 
-@pytest.mark.parametrize(("size", "is_lock"), [(128, True), (129, False)])
-def test_only_an_undeclared_lock_needs_a_short_value(size, is_lock):
-    body = b"\x01" + bytes(size)
-    assert is_protected(record_after(None, add(body, UNDECLARED))) == is_lock
-    assert is_protected(record_after(None, add(body, PROTECTED, ttl_ms=0)))
+STATE_COMMANDS = [
+    "set {} nx", "set {} EX 5 NX", "set {} nx ex 86400", "setnx {}", "getset {}", "set {} get",
+    "append {}", "incr", "incrbyfloat 0.5", "hset field {}", "hincrby field 1", "sadd {}",
+    "rpush {}", "zadd 1 {}", "setbit 7 1", "pfadd {}",
+]  # fmt: skip
+PLAIN_COMMANDS = ["set {}", "set {} ex 5", "setex 86400 {}", "psetex 9000 {}"]
+EXPIRY_COMMANDS = ["expire 900", "pexpire 9000 nx", "persist", "getex ex 60"]
 
 
-@pytest.mark.parametrize("taking", ["setnx token", "set token nx ex 600"])
-def test_a_lasting_conditional_write_stays_undeclared_until_it_is_incremented(taking):
-    taken = record_after(None, command(taking))
-    for change in ("expire 900", "set other xx", "set 5"):
-        assert purpose_of(record_after(taken, command(change))) is Purpose.UNDECLARED
-    assert is_protected(record_after(taken, command("set 5"), command("incr")))
-    assert purpose_of(record_after(taken, command("set " + "p" * 129))) is Purpose.CACHED
+@pytest.mark.parametrize("value", ["v", "p" * 900])
+@pytest.mark.parametrize("line", STATE_COMMANDS + PLAIN_COMMANDS)
+def test_the_redis_command_decides_and_its_value_and_ttl_do_not(line, value):
+    expected = Purpose.REDIS_STATE if line in STATE_COMMANDS else Purpose.CACHE
+    written = record_after(None, command(line.format(value)))
+    assert purpose_of(written) is expected
+    for later in PLAIN_COMMANDS + EXPIRY_COMMANDS[:1]:
+        assert purpose_of(record_after(written, command(later.format("r" * 900)))) is expected
 
 
-def test_a_lock_stays_protected_when_it_is_extended():
-    taken = record_after(None, command("set token nx ex 5"))
-    assert is_protected(record_after(taken, command("expire 900"), command("persist")))
-
-
-def test_a_lock_that_is_taken_in_the_same_step_as_a_delete_is_protected():
+@pytest.mark.parametrize(
+    ("lines", "purpose"),
+    [
+        (["set 0", "incr"], Purpose.REDIS_STATE),
+        (["del", "set token nx"], Purpose.REDIS_STATE),
+        (["set other xx"], Purpose.REDIS_STATE),
+        (["append x", "del", "set page"], Purpose.CACHE),
+        (["incr", "set page"], Purpose.CACHE),  # the increment fails
+        *((["set page", line], Purpose.CACHE) for line in EXPIRY_COMMANDS),
+    ],
+)
+def test_commands_that_share_a_step_count_one_by_one(lines, purpose):
     held = record_after(None, command("set page"))
-    assert is_protected(record_after(held, command("del", "set token nx ex 5")))
+    assert purpose_of(record_after(held, command(*lines))) is purpose
+
+
+def test_scripts_and_watched_transactions_write_state_unless_they_only_set_an_expiry():
+    held = record_after(None, command("set page"))
+    version = version_of(held, WALL_MS)
+    assert is_state(record_after(held, command("set token", version=version)))
+    assert not is_state(record_after(held, command("expire 5", version=version)))
+    assert not is_state(record_after(held, command("set token", version=b""))), "a plain MULTI"
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_a_key_is_state_from_a_modifying_call_until_it_is_deleted_or_declared_as_cache(seed):
+    rng, held, expected = random.Random(seed), None, Purpose.CACHE
+    for _ in range(40):
+        text = "p" * rng.choice([1, 128, 129, 900])
+        body, ttl_ms = b"\x01" + text.encode(), rng.choice([0, 1_000, 86_400_000])
+        each, expected = rng.choice(
+            [
+                (step(Act.SET, body, ttl_ms=ttl_ms), expected),
+                (command(f"set {text}"), expected),
+                (step(Act.SET, body, ttl_ms=ttl_ms, purpose=Purpose.STATE), Purpose.STATE),
+                (step(Act.SET, body, ttl_ms=ttl_ms, purpose=Purpose.CACHE), Purpose.CACHE),
+                (command(f"getset {text}"), max(expected, Purpose.REDIS_STATE)),
+                (step(Act.DELETE), Purpose.CACHE),
+            ]
+        )
+        held = record_after(held, each)
+        assert purpose_of(held) is expected
+
+
+def test_a_plain_write_after_the_expiry_is_cache():
+    expired = rec.rewritten_as(record_after(None, add(TOKEN)), ballot(END_MS << 16, 1), WALL_MS)
+    assert not is_state(record_after(expired, step(Act.SET, TOKEN)))
 
 
 @pytest.mark.parametrize(
-    ("taking", "is_lock"),
+    ("key", "is_by_redis", "declared", "is_kept"),
     [
-        (command("set token nx px 5000"), True),
-        (command("set token EX 5 NX"), True),
-        (command("set token px 5000", version=version_of(None, WALL_MS)), True),
-        (command("set token px 5000", version=b""), False),
-        (command("set nx px 5000"), False),
-        (command("hset tokens 5", "expire 5", version=version_of(None, WALL_MS)), True),
-        (command("set token nx ex 59"), True),
-        (command("set token nx ex 60"), False),
-        (command("setnx token"), False),
-        (command("set " + "p" * 129 + " nx"), False),
-        (command("set " + "p" * 129, "incr"), False),
-        (command("incr", "expire 5"), True),
-        (command("decrby 2"), True),
-        (command("incrbyfloat 0.5"), True),
-        (command("hincrby field 1"), True),
-        (command("zincrby 1 member"), True),
-        (command("zadd INCR 1 member"), True),
-        (command("zadd 1 member"), False),
-        (command("bitfield incrby u8 0 1"), True),
-        (command("bitfield set u8 0 1"), False),
-        (command("hset field token", "expire 5"), False),
+        (b"redis-db1:k", True, (), True),
+        (b"redis-db1:k", True, (0, 2, 11), True),
+        (b"redis-db1:k", True, (1,), False),
+        (b"redis-db1:k", False, (1,), False),  # such as a counter of release 0.11.0
+        (b"k", True, (1,), True),
+        (b"k", True, (0,), False),
+        (b"k", False, (0,), True),
     ],
 )
-def test_redis_commands_protect_increments_and_brief_conditional_writes(taking, is_lock):
-    assert is_protected(record_after(None, taking)) == is_lock
-
-
-@pytest.mark.parametrize(
-    ("change", "is_lock"),
-    [
-        (step(Act.TOUCH, ttl_ms=2 * TTL_MS), True),
-        (step(Act.EXPIRE, ttl_ms=2 * TTL_MS), True),
-        (step(Act.SET, b"\x011", ttl_ms=TTL_MS), True),
-        (step(Act.REPLACE, TOKEN, b"\x011", TTL_MS), True),
-        (step(Act.UPDATE, TOKEN, b"\x011"), True),
-        (command("pexpire 9000"), True),
-        (command("set 1 xx px 9000"), True),
-        (command("set other xx px 9000"), True),
-        (command("getset other"), True),
-        (step(Act.SET, TOKEN, ttl_ms=TTL_MS), True),
-        (step(Act.INCREMENT, body_of_integer(1)), True),
-        (command("incr"), True),
-        (command("set " + "p" * 129), False),
-        (step(Act.SET, b"\x01" + bytes(129)), False),
-    ],
-)
-def test_only_a_long_value_ends_the_protection(change, is_lock):
-    for held in (record_after(None, add(b"\x011")), of_release_0_10(b"\x011")):
-        assert is_protected(record_after(held, change)) == is_lock
-
-
-def test_a_counter_is_protected_from_its_first_increment_until_it_is_deleted():
-    zero = step(Act.SET, body_of_integer(0))
-    counter = record_after(None, zero, step(Act.INCREMENT, body_of_integer(1)))
-    assert is_protected(counter)
-    assert is_protected(record_after(counter, zero))
-    assert not is_protected(record_after(counter, step(Act.DELETE), zero))
-
-
-def test_a_long_hash_of_counters_stays_protected():
-    held = record_after(None, command("hincrby views 1"), command("hset text " + "p" * 200))
-    assert is_protected(record_after(held, step(Act.EXPIRE, ttl_ms=TTL_MS)))
-    assert is_protected(record_after(None, add(rec.body_of(held), RESTORED)))
+def test_a_declared_database_frees_what_redis_clients_wrote(key, is_by_redis, declared, is_kept):
+    record = record_after(None, command("setnx token") if is_by_redis else add(TOKEN))
+    assert must_keep(declared, key, record) == is_kept
+    table = RecordTable(1, declared)
+    table.apply(key, record)
+    assert (table.protected_bytes, table.values_in(0)) == (is_kept * table.held_bytes, not is_kept)
 
 
 def test_an_import_replaces_and_protects_a_value_in_one_step():
     held = record_after(None, step(Act.SET, b"\x01old"))
     assert execute_steps([add(TOKEN, RESTORED)], held, ballot(END_MS, 1), WALL_MS)[0] is None
     after = record_after(held, add(TOKEN, RESTORED_OVER))
-    assert (rec.body_of(after), rec.expiry_of(after), is_protected(after)) == (TOKEN, END_MS, True)
+    assert (rec.body_of(after), rec.expiry_of(after), is_state(after)) == (TOKEN, END_MS, True)
 
 
 @pytest.mark.parametrize(
@@ -188,6 +183,7 @@ def test_an_import_replaces_and_protects_a_value_in_one_step():
         ("zincrby 1 a", "zincrby 1 b", True),
         ("hset a 1 b 2", "hdel a", False),
         ("set a", "append b", True),
+        ("setnx a", "append b", True),
         ("set a", "expire 5", False),
     ],
 )
@@ -203,32 +199,40 @@ def test_the_note_outlives_a_rewrite_under_another_ballot(body, condition):
     record = rec.rewritten_as(
         record_after(None, add(body, condition)), ballot(END_MS << COUNTER_BITS, 9)
     )
-    assert is_protected(record) == (condition == PROTECTED)
+    assert is_state(record) == (condition == PROTECTED)
     assert boot_of(rec.value_stamp_of(record)) == BOOT
-
-
-@pytest.mark.parametrize(
-    ("body", "is_lock"),
-    [(TOKEN, False), (rec.lease_body(1), True), (body_of_integer(7), True), (b"\x02page", False)],
-)
-def test_unmarked_leases_and_counters_of_earlier_releases_are_protected(body, is_lock):
-    assert is_protected(rec.make(OLD, body, END_MS)) == is_lock
 
 
 @pytest.mark.parametrize(
     ("body", "purpose"),
     [
-        (b"\x01" + pickle.dumps({}), Purpose.UNDECLARED),
-        (b"\x02worker 1", Purpose.PROTECTED),
-        (b"\x0141", Purpose.PROTECTED),
-        (b"\x01-0.5", Purpose.PROTECTED),
-        (b"\x01" + bytes(200), Purpose.PROTECTED),
-        (b"\x01" + rec.FIXED_LEASE_PREFIX + b"id", Purpose.PROTECTED),
-        (body_of_integer(7), Purpose.PROTECTED),
-        (b"\x03" + msgpack.packb({b"views": b"1"}), Purpose.PROTECTED),
+        (rec.lease_body(1), Purpose.STATE),
+        (body_of_integer(7), Purpose.STATE),
+        (TOKEN, Purpose.REDIS_STATE),
+        (b"\x03" + msgpack.packb({b"text": bytes(200)}), Purpose.REDIS_STATE),
+        (b"\x03" + msgpack.packb([bytes(200)]), Purpose.REDIS_STATE),
+        (b"\x03" + msgpack.packb({"loaded": bytes(200)}), Purpose.CACHE),
+        (b"\x02" + bytes(200), Purpose.CACHE),
     ],
 )
-def test_counters_of_release_0_10_stay_protected_and_its_sessions_do_not(body, purpose):
+def test_unmarked_registers_of_earlier_releases(body, purpose):
+    assert purpose_of(rec.make(OLD, body, END_MS)) is purpose
+
+
+@pytest.mark.parametrize(
+    ("body", "purpose"),
+    [
+        (b"\x01" + pickle.dumps({}), Purpose.REDIS_STATE),
+        (b"\x02worker 1", Purpose.STATE),
+        (b"\x0141", Purpose.STATE),
+        (b"\x01-0.5", Purpose.STATE),
+        (b"\x01" + bytes(200), Purpose.STATE),
+        (b"\x01" + rec.FIXED_LEASE_PREFIX + b"id", Purpose.STATE),
+        (body_of_integer(7), Purpose.STATE),
+        (b"\x03" + msgpack.packb({b"views": b"1"}), Purpose.STATE),
+    ],
+)
+def test_the_lock_mark_of_release_0_10_is_state(body, purpose):
     assert purpose_of(of_release_0_10(body)) is purpose
 
 
@@ -249,7 +253,7 @@ def test_a_table_counts_the_values_that_may_go_before_locks():
     assert table.values_in(0) == 39
     table.apply_many(keys[1:21], [rec.tombstone(stamp(2 << COUNTER_BITS, 1))] * 20)
     table.remove(keys[1])
-    table.apply(b"lock", record_after(lock, step(Act.SET, b"\x01" + bytes(129))))
+    table.apply(b"lock", record_after(lock, step(Act.SET, TOKEN, purpose=Purpose.CACHE)))
     assert table.values_in(0) == 20
     table.expire(END_MS, 100)
     assert table.values_in(0) == 1
@@ -261,9 +265,10 @@ def test_a_table_counts_the_values_that_may_go_before_locks():
 
 
 @pytest.mark.parametrize("is_restored", [False, True])
-@pytest.mark.parametrize("ending", ["del", "set " + "p" * 129, "expire 1", "remove", "drop"])
-def test_a_table_counts_locks_without_an_expiry_until_they_end(is_restored, ending):
-    table, lock = RecordTable(1), record_after(None, add(TOKEN, ttl_ms=0))
+@pytest.mark.parametrize("lock", [record_after(None, add(TOKEN, ttl_ms=0)), rec.make(OLD, TOKEN)])
+@pytest.mark.parametrize("ending", ["del", "expire 1", "remove", "drop"])
+def test_a_table_counts_locks_without_an_expiry_until_they_end(is_restored, lock, ending):
+    table = RecordTable(1)
     keys = [b"%02d" % number for number in range(40)]
     if is_restored:
         table.restore(0, dict.fromkeys(keys, lock))
@@ -280,4 +285,4 @@ def test_a_table_counts_locks_without_an_expiry_until_they_end(is_restored, endi
         table.apply_many(keys, [record_after(lock, command(ending))] * 40)
         table.expire(WALL_MS + 2_000, 100)
     assert table.protected_bytes == 0
-    assert table.values_in(0) == (40 if ending.startswith("set") else 0)
+    assert table.values_in(0) == 0
