@@ -286,16 +286,16 @@ class Cache:
 
     @overload
     def keys(
-        self, prefix: str = "", *, match: Key = "", timeout: Duration | None = None
+        self, prefix: str = "", *, match: Key = "*", timeout: Duration | None = None
     ) -> Iterator[str]: ...
 
     @overload
     def keys(
-        self, prefix: bytes, *, match: Key = "", timeout: Duration | None = None
+        self, prefix: bytes, *, match: Key = "*", timeout: Duration | None = None
     ) -> Iterator[bytes]: ...
 
     def keys(
-        self, prefix: Key = "", *, match: Key = "", timeout: Duration | None = None
+        self, prefix: Key = "", *, match: Key = "*", timeout: Duration | None = None
     ) -> Iterator[Key]:
         """Return an iterator over keys; see `cluster.client.Cache.keys`."""
         return _Keys(self, self._session.keys(prefix, match=match, timeout=timeout))

@@ -15,6 +15,8 @@ import re
 from collections.abc import Callable
 from typing import Final
 
+ALL_KEYS: Final = b"*"
+
 _MEMBER: Final = re.compile(rb"\\.|[^\]]-.|[^\]]", re.DOTALL)
 """One member of a set: an escaped byte, a range or a byte."""
 _TOKEN: Final = re.compile(rb"\\.|\[\^?(?:%b)*\]?|." % _MEMBER.pattern, re.DOTALL)
@@ -62,7 +64,9 @@ def fixed_prefix(pattern: bytes) -> bytes:
 
 
 def portable(pattern: bytes) -> bytes:
-    """Return a pattern that matches at least the same keys, and means the same to a shell."""
+    """Return a pattern that matches at least the same keys, and means the same to every node."""
+    if not pattern:  # it matches no key, but nodes of release 0.11.0 take it for `*`
+        return b"?"
     return b"".join(
         b"?" if b"\\" in token or token.startswith(b"[^") or _mistake(token) else token
         for token in _TOKEN.findall(pattern)

@@ -12,6 +12,7 @@ from typing import Annotated, Any, Final, TypeAlias
 import attrs
 
 from actors.tracing import ids_of
+from cluster.core.globs import ALL_KEYS
 from cluster.core.identity.identity import UNRESTRICTED, ForbiddenError, Identity, Scope
 from cluster.core.messages.operations import FailureDetail
 from cluster.core.types import CoreError, check_key
@@ -70,6 +71,10 @@ class Arguments:
             return base64.b64decode(self.text(encoded), validate=True)
         except ValueError:
             raise InvalidValue(f"{self.topic}: {encoded} is not valid base64") from None
+
+    def pattern(self) -> bytes:
+        """Return the key pattern given in `match` or `match_b64`. Without one, all keys match."""
+        return self.raw("match") if self.has("match", "match_b64") else ALL_KEYS
 
     def key(self) -> bytes:
         """Return the record key given in `key` or `key_b64`."""

@@ -24,6 +24,7 @@ def test_a_shell_spelling_is_a_mistake(pattern):
         (b"[^k]*", b"?*"),
         (rb"[\!k]x[_\-]", b"?x?"),
         (rb"a\*\[\]\\b", b"a????b"),
+        (b"", b"?"),
     ],
 )
 def test_the_portable_form(pattern, sent):

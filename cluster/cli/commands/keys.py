@@ -18,7 +18,7 @@ from cluster.cli.exits import DONE, NOT_FOUND, UNAVAILABLE
 from cluster.cli.shell import Shell
 from cluster.cli.terminal.quoting import quoted_key
 from cluster.client.control.answers import bytes_of, replicas_per_key
-from cluster.core.globs import matcher, mistake_in, portable
+from cluster.core.globs import ALL_KEYS, matcher, mistake_in, portable
 from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.core.types import Level
 from cluster.core.values import quorum
@@ -34,10 +34,10 @@ async def list_keys(shell: Shell, arguments: argparse.Namespace) -> int:
     pattern = os.fsencode(arguments.match)
     if mistake := mistake_in(pattern):
         raise ConfigError(f"keys: {mistake}")
-    if sent := portable(pattern):
+    if (sent := portable(pattern)) != ALL_KEYS:
         filters |= bytes_argument("match", sent)
     ring = await find_ring(shell)
-    found = _Found(shell, ring, arguments.limit, b"*" if sent == pattern else pattern)
+    found = _Found(shell, ring, arguments.limit, ALL_KEYS if sent == pattern else pattern)
     silent = list[str]()
     next_pages = deque((member, "") for member in await find_members(shell))
     while next_pages and found.room:

@@ -73,7 +73,7 @@ def add_commands(commands: Commands) -> None:
     keys.add_argument(
         "--match",
         metavar="GLOB",
-        default="",
+        default="*",
         help="only keys matching this Redis pattern: * ? [a-z] [^a-z]",
     )
     keys.add_argument(

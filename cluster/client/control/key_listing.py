@@ -28,6 +28,7 @@ from typing import Any, Final, TypeAlias
 import attrs
 
 from cluster.client.control.answers import bytes_of, partitions_of, replicas_per_key
+from cluster.core.globs import ALL_KEYS
 from cluster.core.key_limits import LISTED_KEYS_MAX, LONG_PAGE_KEYS_MAX
 from cluster.core.types import has_bit, partition_of, partition_shift
 from cluster.core.values import quorum
@@ -112,7 +113,7 @@ class KeyListing:
         control: sends control requests to any node.
         poll: queries the owners.
         prefix: the key prefix to list.
-        match: a pattern that keys must match (see `globs.portable`), or empty for all keys.
+        match: a pattern that keys must match (see `globs.portable`).
         with_claims: whether to include absent keys whose value a client is loading.
     """
 
@@ -121,13 +122,13 @@ class KeyListing:
         control: Control,
         poll: Poll,
         prefix: bytes = b"",
-        match: bytes = b"",
+        match: bytes = ALL_KEYS,
         *,
         with_claims: bool = False,
     ) -> None:
         self._control: Final = control
         self._poll: Final = poll
-        wanted = {"prefix_b64": prefix, "match_b64": match}
+        wanted = {"prefix_b64": prefix, "match_b64": b"" if match == ALL_KEYS else match}
         self._wanted: Final[dict[str, Any]] = {
             name: b64encode(value).decode() for name, value in wanted.items() if value
         }

@@ -223,16 +223,16 @@ class Cache(AtomicCache):
 
     @overload
     def keys(
-        self, prefix: str = "", *, match: Key = "", timeout: Duration | None = None
+        self, prefix: str = "", *, match: Key = "*", timeout: Duration | None = None
     ) -> AsyncIterator[str]: ...
 
     @overload
     def keys(
-        self, prefix: bytes, *, match: Key = "", timeout: Duration | None = None
+        self, prefix: bytes, *, match: Key = "*", timeout: Duration | None = None
     ) -> AsyncIterator[bytes]: ...
 
     def keys(
-        self, prefix: Key = "", *, match: Key = "", timeout: Duration | None = None
+        self, prefix: Key = "", *, match: Key = "*", timeout: Duration | None = None
     ) -> AsyncIterator[Key]:
         """Iterate over keys with `async for`, fetching one page at a time.
 
@@ -243,7 +243,8 @@ class Cache(AtomicCache):
             prefix: a literal key prefix. A `str` that contains `*` is rejected. Pass `bytes` to
                 receive keys as bytes.
             match: a Redis pattern for the whole key, with `*`, `?` (one byte), `[a-z]`, `[^a-z]`
-                and backslash escapes. Shell spellings such as `[!a]` are rejected.
+                and backslash escapes. Shell spellings such as `[!a]` are rejected. An empty
+                pattern matches no key.
             timeout: seconds for each request.
 
         Raises:
@@ -257,7 +258,7 @@ class Cache(AtomicCache):
         self,
         prefix: Key,
         *,
-        match: Key = "",
+        match: Key = "*",
         consistency: ConsistencyOrName | None = None,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> None:

@@ -22,7 +22,7 @@ from cluster.client.machine.links import FIRST_DIAL
 from cluster.client.machine.operation import ReadOperation
 from cluster.client.methods.retry_pauses import PASSING, Waiting
 from cluster.client.values import Key, encode_prefix
-from cluster.core.globs import escaped, matcher, mistake_in, portable
+from cluster.core.globs import ALL_KEYS, escaped, matcher, mistake_in, portable
 from cluster.core.key_limits import LONG_PAGE_KEYS_MAX
 from cluster.core.reserved_keys import REDIS_PREFIX, cuts_a_name
 from cluster.core.storage.record import has_value
@@ -74,7 +74,7 @@ class KeyIterator(AsyncIterator[Any]):
         timeout_s: the timeout for each request, and for retrying a failed page.
         front: the client's prefix.
         prefix: the prefix to list, which follows `front`.
-        match: a Redis pattern that keys must match, or empty for all keys.
+        match: a Redis pattern that keys must match.
         with_claims: whether to include keys that are being loaded, as `delete` requires.
 
     Raises:
@@ -88,7 +88,7 @@ class KeyIterator(AsyncIterator[Any]):
         timeout_s: float,
         front: bytes,
         prefix: Key,
-        match: Key = "",
+        match: Key,
         *,
         with_claims: bool = False,
     ) -> None:
@@ -100,7 +100,7 @@ class KeyIterator(AsyncIterator[Any]):
         pattern = encode_prefix(match, "a pattern")
         if mistake := mistake_in(pattern):
             raise InvalidKey(mistake)
-        if pattern:
+        if pattern != ALL_KEYS:
             pattern = escaped(front) + pattern
         sent = portable(pattern)
         self._matches = None if sent == pattern else matcher(pattern)

@@ -10,7 +10,7 @@ import attrs
 import trio
 
 from actors import Askable
-from cluster.core.globs import matcher, portable
+from cluster.core.globs import ALL_KEYS, matcher, portable
 from cluster.core.key_limits import LISTED_KEYS_MAX, LONG_PAGE_KEYS_MAX
 from cluster.core.storage import record as records
 from cluster.core.storage.counting import KeySelection
@@ -133,8 +133,8 @@ class RecordTopics:
         if given.flag("rescue"):
             return await self._rescue(given, timeout_s)
         limit = given.whole("limit", KEYS_LIMIT_DEFAULT, 1, LONG_PAGE_KEYS_MAX)
-        prefix, match = given.raw("prefix"), given.raw("match")
-        if portable(match) != match:
+        prefix, match = given.raw("prefix"), given.pattern()
+        if match and portable(match) != match:
             raise InvalidValue(
                 "keys: this pattern has different meanings in different releases; use only *, ? "
                 "and sets such as [a-z], or upgrade the client or node that sent it"
@@ -155,14 +155,14 @@ class RecordTopics:
         for _ in range(asks_max):
             room = limit - len(keys)
             # Few keys may match a glob, so its slices are as large as possible.
-            size = SLICE_KEYS if match else room
+            size = room if match == ALL_KEYS else SLICE_KEYS
             request = ScanKeys(cursor, size, prefixes[prefix_index], literal, *kinds)
             page = await self._ask(request, timeout_s)
             pages.append(page)
-            if match:
-                found, cursor = await self._matching(page, matches, room, deadline)
-            else:
+            if match == ALL_KEYS:
                 found, cursor = page.keys, page.cursor
+            else:
+                found, cursor = await self._matching(page, matches, room, deadline)
             keys += found
             if not cursor and prefix_index + 1 < len(prefixes):
                 prefix_index += 1

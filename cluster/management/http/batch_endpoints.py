@@ -101,7 +101,7 @@ class BatchEndpoints:
         given = Arguments("keys", query_of(request), principal.identity)
         given.allow("cursor", "limit", "prefix", "prefix_b64", "match", "match_b64")
         limit = given.whole("limit", KEYS_LIMIT_DEFAULT, 1, LISTED_KEYS_MAX)
-        match = checked_pattern(given.raw("match"))
+        match = checked_pattern(given.pattern())
         page = await self.page(given, given.raw("prefix"), match, limit, limit)
         keys = [text_or_b64(key) for key in page.keys]
         return JSONResponse({"keys": keys, "cursor": page.cursor, "silent": page.silent})
@@ -114,7 +114,7 @@ class BatchEndpoints:
         Args:
             given: has the cursor, and the identity that asks.
             prefix: of the wanted keys.
-            match: a glob that they match; empty for all.
+            match: a glob that they match.
             limit: most keys that each owner lists.
             keys_max: most keys of the page.
         """

@@ -37,7 +37,7 @@ async def keys_of_node(
     """Return a page of one node's keys. `ask` answers the control topic `keys`."""
     if "rescue" in given:
         raise InvalidValue("keys: rescue is not available over HTTP; use hypercache export")
-    pattern = checked_pattern(Arguments("keys", given).raw("match"))
+    pattern = checked_pattern(Arguments("keys", given).pattern())
     if (sent := portable(pattern)) == pattern:
         return await ask(given)
     others = {name: value for name, value in given.items() if name != "match"}

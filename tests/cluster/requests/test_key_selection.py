@@ -12,6 +12,7 @@ from tests.cli.backups.test_backup import run
 from tests.cli.kit.fake_shell import World
 from tests.cluster.kit.memory_cluster import ALL, memory_cluster
 from tests.cluster.requests.test_listing import listed
+from tests.cluster.storage.test_listings_on_disks import redis
 from tests.management.http.browsing.test_endpoints import found
 from tests.management.http.test_batch_endpoints import asked
 
@@ -22,6 +23,7 @@ SELECTED = {
     r"a\*": ["a*"],
     "a[*]": ["a*"],
     r"a\\*": ["a\\b"],
+    "": [],
 }
 
 
@@ -37,13 +39,28 @@ async def test_every_interface_has_redis_syntax():
             for path in ("/v1/cache", "/internal/keys"):
                 _, page = await ask(f"{path}?match={quote(pattern)}")
                 assert sorted(page["keys"]) == keys
-            assert (await found(ask, f"search={quote(pattern)}"))[0] == {"0": keys}
+            if pattern:
+                assert (await found(ask, f"search={quote(pattern)}"))[0] == {"0": keys}
         assert (await found(ask, "search=a%5C"))[0] == {"0": ["a\\b"]}, "a prefix is literal"
 
         with pytest.raises(InvalidKey, match=r"write \[\^k\]"):
             cache.keys(match="[!k]*")
         for path in ("/v1/cache?match", "/internal/keys?match", "/v1/browse/keys?search"):
             assert (await ask(f"{path}=[!k]*"))[0] == 400
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("prefix", ["", "shop:"])
+@virtual()
+async def test_an_empty_pattern_matches_no_key(prefix):
+    async with memory_cluster(1, resp="0.0.0.0:6379") as cluster:
+        async with cluster.client(prefix=prefix) as cache:
+            await cache.set("kept", 1)
+            await cache.clear("", match="")
+            assert await listed(cache) == ["kept"]
+        assert (await cluster.ask("n1", "keys", match=""))["keys"] == []
+        assert await redis(cluster, "KEYS", "") == []
+        assert (await redis(cluster, "SCAN", 0, "MATCH", "", "COUNT", 1000))[1] == []
 
 
 @pytest.mark.slow

@@ -13,7 +13,7 @@ import trio
 from cluster.client import Consistency
 from cluster.client.machine.operation import ReadOperation
 from cluster.client.values import encode_key
-from cluster.core.globs import escaped, matcher
+from cluster.core.globs import ALL_KEYS, escaped, matcher
 from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.core.reserved_keys import DATABASES as ORDERED
 from cluster.core.reserved_keys import database_of
@@ -76,13 +76,13 @@ class BrowsedDatabases:
             return await self._ordered_page(database, "", glob, given, database)
         if database is None:
             prefix = b""
-            match = b"*" + glob if search else b""
+            match = b"*" + glob if search else ALL_KEYS
         elif is_glob:
             prefix = prefix_of(database)
             match = prefix + glob
         else:
             prefix = prefix_of(database) + search
-            match = b""
+            match = ALL_KEYS
         page = await self._batches.page(given, prefix, match, LISTED_KEYS_MAX, PAGE_KEYS_MAX)
         matches = matcher(glob)
         found = dict[str, list[Any]]()
