@@ -9,7 +9,8 @@ asked for the keys after the same cursor, and the page ends where the earliest o
   again with the owners of that ring.
 * An owner may have missed a delete, so a key that few owners list may no longer exist.
 * A delete that has failed may have left a tombstone at one owner, and the value only at a silent
-  one. A listing for `clear` then includes the keys whose tombstones are not at a majority.
+  one. A listing for `clear` then reads the keys whose tombstones are not at a majority, which
+  copies them there. Deleting these keys instead would break a lock that was just taken again.
 
 As a result, every key that exists throughout the listing appears on a page. This module does not
 depend on trio.
@@ -19,8 +20,7 @@ import math
 from base64 import b64encode
 from bisect import bisect_right
 from collections import Counter
-from collections.abc import Awaitable, Callable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from itertools import chain, pairwise
 from typing import Any, Final, TypeAlias
@@ -30,6 +30,7 @@ import attrs
 from cluster.client.control.answers import bytes_of, partitions_of, replicas_per_key
 from cluster.core.globs import ALL_KEYS
 from cluster.core.key_limits import LISTED_KEYS_MAX, LONG_PAGE_KEYS_MAX
+from cluster.core.storage.record import has_value, is_client_lease
 from cluster.core.types import has_bit, partition_of, partition_shift
 from cluster.core.values import quorum
 from cluster.errors import (
@@ -43,6 +44,9 @@ from cluster.errors import (
 
 Control: TypeAlias = Callable[..., Awaitable[Any]]
 """Sends a control request to a node, as `Cache.control` does."""
+
+ReadKeys: TypeAlias = Callable[[Sequence[bytes]], AsyncIterator[tuple[bytes, Any]]]
+"""Reads keys at QUORUM, and yields each with its record or None. Raises `ClusterError`."""
 
 AskOwner: TypeAlias = Callable[[str], Awaitable[None]]
 Poll: TypeAlias = Callable[
@@ -114,7 +118,8 @@ class KeyListing:
         poll: queries the owners.
         prefix: the key prefix to list.
         match: a pattern that keys must match (see `globs.portable`).
-        with_claims: whether to include absent keys whose value a client is loading.
+        read_for_clear: makes it a listing of the keys to delete, which omits held locks and
+            includes absent keys whose value a client is loading.
     """
 
     def __init__(
@@ -124,7 +129,7 @@ class KeyListing:
         prefix: bytes = b"",
         match: bytes = ALL_KEYS,
         *,
-        with_claims: bool = False,
+        read_for_clear: ReadKeys | None = None,
     ) -> None:
         self._control: Final = control
         self._poll: Final = poll
@@ -132,7 +137,8 @@ class KeyListing:
         self._wanted: Final[dict[str, Any]] = {
             name: b64encode(value).decode() for name, value in wanted.items() if value
         }
-        if with_claims:
+        self._read: Final = read_for_clear
+        if read_for_clear:
             self._wanted["claims"] = True
         self._ring: Any = None
         self._limit_max = LONG_PAGE_KEYS_MAX
@@ -167,7 +173,7 @@ class KeyListing:
             silent_max = replicas - quorum(replicas)
             ask = partial(self._ask, answers, cursor, limit)  # it fills `answers`
             answered, errors = await self._poll(owners, silent_max, ask)
-            has_gap = len(answered) < len(owners) - silent_max and not _is_covered(ring, answers)
+            has_gap = len(answered) < len(owners) - silent_max and not is_covered(ring, answers)
             ring = await self._newer_ring(answers, has_gap=has_gap)
         silent = {owner: str(errors[owner]) for owner in sorted(errors)}
         reasons = "; ".join(f"{owner}: {reason}" for owner, reason in silent.items())
@@ -187,23 +193,27 @@ class KeyListing:
             silent=silent,
             gap=gap,
         )
-        if "claims" not in self._wanted or has_gap or len(answered) == len(owners):
+        if self._read is None or has_gap or len(answered) == len(owners):
             return page
         deleted = Counter[bytes]()
         for owner in answered:
             deleted.update(await self._deleted(owner, cursor, place_of(page.after)))
         unsure = sorted((key for key in deleted if deleted[key] < page.witnesses), key=page.place)
-        return attrs.evolve(page, lists=[*page.lists, unsure], ends=[*page.ends, END])
+        found = [
+            key
+            async for key, record in self._read(unsure)
+            if has_value(record) and not is_client_lease(key, record)
+        ]
+        return attrs.evolve(page, lists=[*page.lists, found], ends=[*page.ends, END])
 
     async def _deleted(self, owner: str, cursor: str, end: Place) -> list[bytes]:
         """Return an owner's deleted keys from a cursor up to at least `end`."""
         ask = partial(self._control, "keys", node=owner, deleted=True, **self._wanted)
         keys = list[bytes]()
-        with suppress(InvalidValue):  # release 0.10.0 does not know the argument
-            while place_of(cursor) < end:
-                answer = await ask(cursor=cursor, limit=LISTED_KEYS_MAX)
-                keys += _counting_keys(self._ring, answer)
-                cursor = answer["cursor"]
+        while place_of(cursor) < end:
+            answer = await ask(cursor=cursor, limit=LISTED_KEYS_MAX)
+            keys += _counting_keys(self._ring, answer)
+            cursor = answer["cursor"]
         return keys
 
     async def _ask(self, answers: dict[str, Any], cursor: str, limit: int, owner: str) -> None:
@@ -247,7 +257,7 @@ class KeyListing:
         return None
 
 
-def _is_covered(ring: Any, answers: Mapping[str, Any]) -> bool:
+def is_covered(ring: Any, answers: Mapping[str, Any]) -> bool:
     """Return whether the answers include a majority of voting replicas for every partition."""
     every = (1 << partitions_of(ring)) - 1
     at_least = [every] + [0] * quorum(replicas_per_key(ring))  # partitions with 0, 1, ... votes

@@ -110,7 +110,8 @@ class KeyIterator(AsyncIterator[Any]):
         poll = InTurn(partial(_away, driver))
         asking = partial(control, timeout=timeout_s)
         self.full_prefix = front + encode_prefix(prefix)
-        self._listing = KeyListing(asking, poll, self.full_prefix, sent, with_claims=with_claims)
+        read = self._read if with_claims else None
+        self._listing = KeyListing(asking, poll, self.full_prefix, sent, read_for_clear=read)
         self._cursor: str | None = ""
         """Where the next page begins. Empty at the start, and None after the last page."""
         self._ahead: dict[bytes, tuple[Place, bool]] = {}
@@ -162,15 +163,17 @@ class KeyIterator(AsyncIterator[Any]):
         self._found.extend(self._without_prefix(found))
 
     async def _existing(self, keys: list[bytes]) -> list[bytes]:
-        reading = ReadOperation(Consistency.QUORUM, self._driver.deadline(self._timeout_s), keys)
-        await self._driver.run(reading)
-        existing = []
-        for key, record in zip(keys, reading.outcomes, strict=True):
-            if isinstance(record, ClusterError):
-                raise record
-            if has_value(record):
-                existing.append(key)
-        return existing
+        return [key async for key, record in self._read(keys) if has_value(record)]
+
+    async def _read(self, keys: Sequence[bytes]) -> AsyncIterator[tuple[bytes, Any]]:
+        for at in range(0, len(keys), CHECKED_AT_ONCE):
+            some, deadline = keys[at : at + CHECKED_AT_ONCE], self._driver.deadline(self._timeout_s)
+            reading = ReadOperation(Consistency.QUORUM, deadline, [*some])
+            await self._driver.run(reading)
+            for key, record in zip(some, reading.outcomes, strict=True):
+                if isinstance(record, ClusterError):
+                    raise record
+                yield key, record
 
     async def _with_retries(self, step: Callable[[], Awaitable[Any]]) -> Any:
         """Retry a failed step, so that a brief fault does not abort a long listing."""

@@ -7,17 +7,19 @@ from typing import Final
 import attrs
 
 from cluster.core.reserved_keys import PREFIX, without_reserved
+from cluster.core.storage.claims import is_claim
+from cluster.core.storage.clock import is_ballot
 from cluster.core.storage.record import (
     ENCODING_MASK,
     EXPIRES,
     EXPIRY_BYTES,
     FLAGS_AT,
     HEADER_BYTES,
+    has_value,
     is_client_lease,
     is_tombstone,
     is_visible,
 )
-from cluster.core.storage.sealing import is_seal
 from cluster.core.storage.table import RecordTable
 from cluster.core.types import CoreError
 
@@ -131,8 +133,8 @@ def visible_keys(keys: Iterable[bytes], records: Iterable[bytes], wall_ms: int) 
 def _deletable(keys: list[bytes], records: Iterable[bytes], wall_ms: int) -> list[bytes]:
     """Select values and claims, including those that may have expired only by this node's clock.
 
-    Locks are left to their holders. So are deleted keys, which may be locks again by the time that
-    they would be deleted.
+    Locks are left to their holders. So are tombstones and the markers of registers, which may be
+    locks again by the time that they would be deleted.
     """
     wall = max(0, wall_ms - JUST_EXPIRED_MS).to_bytes(EXPIRY_BYTES)
     expiry = slice(HEADER_BYTES, HEADER_BYTES + EXPIRY_BYTES)
@@ -140,7 +142,8 @@ def _deletable(keys: list[bytes], records: Iterable[bytes], wall_ms: int) -> lis
         key
         for key, record in zip(keys, records, strict=True)
         if (record[FLAGS_AT] < EXPIRES or record[expiry] > wall)
-        and not (is_tombstone(record) or is_seal(record) or is_client_lease(key, record))
+        and not (is_tombstone(record) or is_client_lease(key, record))
+        and (has_value(record) or not is_ballot(record) or is_claim(record, wall_ms))
     ]
 
 

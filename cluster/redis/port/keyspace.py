@@ -120,8 +120,8 @@ class StoredKeys:
         """
         if not 0 <= start < self._partitions:
             return ScanResult([], 0)
-        with_claims = not is_exact and not prefix.startswith(PREFIX)
-        listing = KeyListing(self._ask, self._poll, prefix, with_claims=with_claims)
+        read = None if is_exact or prefix.startswith(PREFIX) else self._store.look_at
+        listing = KeyListing(self._ask, self._poll, prefix, read_for_clear=read)
         pages = [await listing.page(f"{start:x}.", max(count, PAGE_KEYS_MIN))]
         while (cursor := pages[-1].after) and (
             pages[-1].partition == start or len(pages) < count // LONG_PAGE_KEYS_MAX

@@ -7,6 +7,9 @@ import trio
 
 from actors.testing import virtual
 from chaos.clients.redis.link import ErrorReply
+from cluster.client.control.key_listing import KeyListing
+from cluster.client.methods.fixed_lease import FixedLease
+from cluster.core.storage.record import has_value
 from cluster.errors import ClusterError, Unavailable
 from tests.cluster.kit.memory_cluster import QUIET, memory_cluster
 from tests.cluster.storage.test_durable_default import FAULTS, cut_power
@@ -151,3 +154,29 @@ async def test_a_clear_completes_a_delete_that_has_reached_only_one_owner(by_red
         await trio.sleep(10)
         async with cluster.only("n2") as cache:
             assert await cache.get_many(SESSIONS) == {}
+
+
+@pytest.mark.parametrize("by_redis", [False, True])
+@pytest.mark.parametrize("end", ["released", "expired"])
+@virtual(horizon_s=100)
+async def test_a_clear_leaves_a_lock_that_is_taken_again_meanwhile(by_redis, end, monkeypatch):
+    async with memory_cluster(3, **OPTIONS) as cluster, cluster.client("n1", "n2") as cache:
+        cluster.kill("n3")
+        first, second = (FixedLease.new(cache, b"job", b"token", ttl_s) for ttl_s in (2, 60))
+        assert await first.acquire(0, 1)
+        if end == "released":
+            await first.release()
+        while has_value(cluster["n1"].node.ledger.table.get(b"job")):  # noqa: ASYNC110 - no event
+            await trio.sleep(0.05)
+        deleted, taken = KeyListing._deleted, []
+
+        async def take_between_owners(*given):
+            keys = await deleted(*given)
+            if not taken:
+                taken.append(await second.acquire(0, 1))
+            return keys
+
+        monkeypatch.setattr(KeyListing, "_deleted", take_between_owners)
+        await (redis(cluster, "FLUSHDB") if by_redis else cache.clear(""))
+        assert taken == [True]
+        assert await listed(cache, "") == {"job"}
