@@ -12,7 +12,7 @@ import trio
 from actors.testing import virtual
 from cluster.cli.asking import PATIENCE_S
 from cluster.errors import Forbidden, Timeout, Unavailable
-from tests.cli.commands.test_survey import RING, status, three_nodes
+from tests.cli.commands.test_survey import THREE_REPLICAS, status, three_nodes
 
 
 def forwarded(*, node="n1"):
@@ -25,10 +25,9 @@ def forwarded(*, node="n1"):
 
 async def test_one_node_behind_a_forwarded_port():
     world = forwarded()
-    three_replicas = [{"id": f"n{n}", "copies": 513, "primaries": 171} for n in (1, 2, 3)]
-    world.nodes["localhost:7000"]["ring"] = RING | {"nodes": three_replicas}
+    world.nodes["localhost:7000"]["ring"] = THREE_REPLICAS
     ran = await world.run("keys")
-    assert (ran.code, ran.out) == (0, b"a\nb\n")
+    assert (ran.code, ran.out) == (3, b"a\nb\n")
     assert "node n1" not in ran.err
     assert (
         "n2 at n2:1 is silent: cannot connect to n2:1: connection refused; other nodes see it alive"

@@ -5,11 +5,12 @@ import time
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, TypeAlias
 
-from cluster.cli.asking import EACH_BY_ITSELF, ask_all, find_members, first_answer
+from cluster.cli.asking import EACH_BY_ITSELF, ask_all, find_members, find_ring, first_answer
+from cluster.cli.commands.keys import NO_QUORUM
 from cluster.cli.exits import DONE, UNAVAILABLE
 from cluster.cli.parsing import Commands, checked
 from cluster.cli.shell import Shell
-from cluster.client.control.answers import bytes_of
+from cluster.client.control.answers import bytes_of, lacks_quorum
 from cluster.core.messages.operations import FailureDetail
 from cluster.core.telemetry.calls import SLOW_S
 from cluster.errors import ClusterError, Unavailable
@@ -62,7 +63,11 @@ async def _hot_keys(shell: Shell, arguments: argparse.Namespace) -> int:
 async def _large_keys(shell: Shell, arguments: argparse.Namespace) -> int:
     bodies = await _ask(shell, "large_keys", limit=arguments.limit)
     rows = _largest(bodies)[: arguments.limit]
-    return _show(shell, bodies, ("key", "bytes"), rows)
+    code = _show(shell, bodies, ("key", "bytes"), rows)
+    if bodies and lacks_quorum(await find_ring(shell), {body["node"] for body in bodies}):
+        shell.output.remark(NO_QUORUM)
+        return UNAVAILABLE
+    return UNAVAILABLE if any(body.get("gaps") for body in bodies) else code
 
 
 async def _slow_requests(shell: Shell, arguments: argparse.Namespace) -> int:

@@ -17,12 +17,15 @@ from cluster.cli.asking import ask_member, bytes_argument, find_members, find_ri
 from cluster.cli.exits import DONE, NOT_FOUND, UNAVAILABLE
 from cluster.cli.shell import Shell
 from cluster.cli.terminal.quoting import quoted_key
-from cluster.client.control.answers import bytes_of, replicas_per_key
+from cluster.client.control.answers import bytes_of, lacks_quorum, replicas_per_key
+from cluster.client.control.key_listing import is_covered
 from cluster.core.globs import ALL_KEYS, matcher, mistake_in, portable
 from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.core.types import Level
 from cluster.core.values import quorum
 from cluster.errors import ClusterError, ConfigError, Forbidden, Unauthorized
+
+NO_QUORUM: Final = "keys may be missing: no quorum of their owners has listed them"
 
 READ_AT_ONCE: Final = 64
 """Keys that are read together to see whether they exist; their values may be large."""
@@ -39,6 +42,8 @@ async def list_keys(shell: Shell, arguments: argparse.Namespace) -> int:
     ring = await find_ring(shell)
     found = _Found(shell, ring, arguments.limit, ALL_KEYS if sent == pattern else pattern)
     silent = list[str]()
+    states = dict[str, Any]()
+    """Each member's last page, or the first that it has listed while recovering."""
     next_pages = deque((member, "") for member in await find_members(shell))
     while next_pages and found.room:
         member, cursor = next_pages.popleft()
@@ -49,30 +54,32 @@ async def list_keys(shell: Shell, arguments: argparse.Namespace) -> int:
         except Unauthorized, Forbidden:
             raise
         except ClusterError as error:
+            states.pop(member.id, None)
             if member.is_owner:
                 silent.append(member.id)
                 text = f"node {member.id} at {member.address} is {member.silence(str(error))}"
                 shell.output.remark(text)
             continue
         await found.add(page, is_of_owner=member.is_owner)
+        if not states.get(member.id, {}).get("recovering"):
+            states[member.id] = page
         if page["cursor"] is not None:
             next_pages.append((member, page["cursor"]))
     await found.read_doubtful()
-    return _ended(shell, found, silent, replicas_per_key(ring))
+    recovering = [node for node, page in states.items() if page.get("recovering")]
+    has_gap = lacks_quorum(ring, states.keys() - recovering) and not is_covered(ring, states)
+    return _ended(shell, found, silent + recovering, has_gap=has_gap and found.room > 0)
 
 
-def _ended(shell: Shell, found: "_Found", silent: list[str], replicas: int) -> int:
+def _ended(shell: Shell, found: "_Found", partial: list[str], *, has_gap: bool) -> int:
     """Say what may be wrong with the list, and return the exit code."""
     if shell.output.as_json:
-        shell.output.json({"keys": list(found.keys), "partial": silent})
+        shell.output.json({"keys": list(found.keys), "partial": partial})
     if found.failure:
         shell.output.remark(f"some of these keys may have been deleted: {found.failure}")
-    if len(silent) >= replicas:
-        shell.output.remark("keys may be missing: no owner responded for some of them")
-        return UNAVAILABLE
-    if len(silent) >= quorum(replicas):
-        shell.output.remark("keys whose writes have reached only unresponsive nodes are not listed")
-    if found.failure:
+    if has_gap:
+        shell.output.remark(f"{NO_QUORUM} (silent or recovering: {', '.join(partial)})")
+    if has_gap or found.failure:
         return UNAVAILABLE
     return DONE if found.keys else NOT_FOUND
 

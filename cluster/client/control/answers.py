@@ -1,8 +1,10 @@
 """Parses answers to control requests from nodes of any release."""
 
 import base64
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Any
+
+from cluster.core.values import quorum
 
 
 def partitions_of(ring: Mapping[str, Any]) -> int:
@@ -13,6 +15,13 @@ def partitions_of(ring: Mapping[str, Any]) -> int:
 def replicas_per_key(ring: Mapping[str, Any]) -> int:
     """Return how many nodes own each key, or 0 if there is no ring yet."""
     return sum(each["copies"] for each in ring["nodes"]) // max(1, partitions_of(ring))
+
+
+def lacks_quorum(ring: Mapping[str, Any], answered: Collection[str]) -> bool:
+    """Return whether a write at QUORUM may have reached none of the owners that have answered."""
+    return sum(each["id"] not in answered for each in ring["nodes"]) >= quorum(
+        replicas_per_key(ring)
+    )
 
 
 def bytes_of(shown: Any) -> bytes:

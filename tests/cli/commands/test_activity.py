@@ -74,6 +74,15 @@ async def test_large_keys_are_listed_once():
     assert rows == [["b", "9"], ["a", "8"]]
 
 
+@pytest.mark.parametrize(
+    ("nodes", "gaps", "code"), [("n1 n2", [], 0), ("n1", [], 3), ("n1 n2 n3", ["no leader"], 3)]
+)
+async def test_large_keys_fails_if_keys_may_be_missing(nodes, gaps, code):
+    answer = {"keys": [{"key": "a", "bytes": 7}], "gaps": gaps}
+    ran, rows = await run(dict.fromkeys(nodes.split(), answer), "large-keys")
+    assert (ran.code, rows) == (code, [["a", "7"]])
+
+
 async def test_a_node_that_has_searched_only_some_keys_is_asked_again():
     world = three_nodes()
     left = dict.fromkeys(("n1", "n2", "n3"), 2)

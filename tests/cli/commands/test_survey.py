@@ -5,6 +5,8 @@ Exit codes besides 0: 1 (no key was found), 3 (not done, or not in time).
 
 import json
 
+import pytest
+
 from cluster.client.control.answers import bytes_of
 from cluster.errors import Timeout
 from tests.cli.kit.fake_shell import FakeCache, World
@@ -27,6 +29,7 @@ RING = {
     "nodes": [{"id": f"n{n}", "copies": 342, "primaries": 171} for n in (1, 2, 3)],
 }  # fmt: skip
 """A ring in which each key has two owners."""
+THREE_REPLICAS = RING | {"nodes": [each | {"copies": 513} for each in RING["nodes"]]}
 
 
 def three_nodes(**keys_of):
@@ -48,7 +51,7 @@ def three_nodes(**keys_of):
     return World(cache, nodes, environment={"HYPERCACHE_TARGET": "n9:1,n1:1"})
 
 
-def pages(keys):
+def pages(keys, *, recovering=False):
     """Return a node's answer to `keys`, two keys a page."""
 
     def page(cursor, limit, **wanted):
@@ -56,7 +59,8 @@ def pages(keys):
         assert wanted in ({"prefix": ""}, {"prefix": "u", "match": "*1"}, {"prefix_b64": "/w=="})
         start = int(cursor or 0)
         more = start + 2 < len(keys)
-        return {"keys": list(keys[start : start + 2]), "cursor": str(start + 2) if more else None}
+        body = {"keys": list(keys[start : start + 2]), "cursor": str(start + 2) if more else None}
+        return body | {"epoch": 1, "recovering": recovering, "voting": "0"}
 
     return page
 
@@ -169,6 +173,19 @@ async def test_keys_with_silent_nodes():
     ran = await world.run("keys")
     assert (ran.code, ran.out) == (3, b"a\n")
     assert "keys may be missing" in ran.err
+
+
+@pytest.mark.parametrize("answer", [Timeout("too slow"), pages([], recovering=True)])
+@pytest.mark.parametrize("held", [[], ["a"]])
+async def test_keys_fails_without_a_quorum(held, answer):
+    world = three_nodes(n1=held)
+    world.nodes["n1:1"]["ring"] = THREE_REPLICAS
+    world.nodes["n2:1"]["keys"] = answer
+    assert (await world.run("keys")).code == (0 if held else 1)
+    world.nodes["n3:1"]["keys"] = answer
+    ran = await world.run("keys", "--json")
+    assert (ran.code, json.loads(ran.out)) == (3, {"keys": held, "partial": ["n2", "n3"]})
+    assert (await world.run("keys", "--limit", "1")).code == (0 if held else 3)
 
 
 async def test_keys_succeeds_when_only_members_without_partitions_are_dead():
