@@ -1,6 +1,8 @@
 """Random values of Python's built-in types, as values, arguments, defaults and results."""
 
 import random
+from functools import wraps
+from types import SimpleNamespace
 
 import msgpack
 import pytest
@@ -139,6 +141,38 @@ def test_classes_that_hold_different_sentinels_of_one_name_have_different_keys()
 
         return CallKeys(lambda _kind: None, "find").key_of(Filter)
 
-    markers = MISSING, _RENAMED, sentinel("MISSING")
-    assert len({*map(key_with, markers)}) == 3
-    assert key_with(_RENAMED) == key_with(_RENAMED)
+    assert key_with(_RENAMED) == key_with(_RENAMED) != key_with(MISSING)
+    with pytest.raises(InvalidKey, match="sentinel"):
+        key_with(sentinel("MODE"))
+
+
+def price(number):
+    return number
+
+
+def in_closure(mode):
+    return wraps(price)(lambda number: (number, mode))
+
+
+def in_container(mode):
+    return in_closure(SimpleNamespace(modes={mode}))
+
+
+def in_default_of_wrapper(mode):
+    return wraps(price)(lambda number, mode=mode: (number, mode))
+
+
+def in_own_default(mode):
+    return lambda number, mode=mode: (number, mode)
+
+
+@pytest.mark.parametrize(
+    "variant", [in_closure, in_container, in_default_of_wrapper, in_own_default]
+)
+def test_only_a_global_sentinel_identifies_a_variant_of_a_function(variant):
+    def key_with(mode):
+        return CallKeys(variant(mode), None).keys_to_load(1)
+
+    assert key_with(_RENAMED) == key_with(_RENAMED) != key_with(MISSING)
+    with pytest.raises(InvalidKey, match="sentinel"):
+        key_with(sentinel("MODE"))

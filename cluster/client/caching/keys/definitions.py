@@ -164,8 +164,8 @@ def _closure_of(function: FunctionType) -> Iterator[Any]:
 def _parts_of_object(value: Any) -> list[Any]:
     """Return what pickle would store, plus all attributes, since pickle hooks may omit some."""
     kind: Any = type(value)
-    if kind is object:
-        raise TypeError("sentinels differ only by identity")
+    if kind is object or (kind is sentinel and not variable_of(value)):
+        raise TypeError("local sentinels differ only by identity")
     if kind is sentinel and has_namesake(value):  # pickle would store only its name
         return [value.__module__, value.__name__, variable_of(value)]
     if kind is weakref.ref:

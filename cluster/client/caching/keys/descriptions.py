@@ -443,9 +443,11 @@ def _text_of_definition(function: Any) -> str:
 def _texts_of_body(function: FunctionType, above: list[Any]) -> list[str]:
     """Describe a function's code and the values that it uses."""
     texts = [text_of_code(function.__code__)]
+    defaults = [*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values()]
+    if any(type(each) is sentinel and not variable_of(each) for each in defaults):
+        raise InvalidKey("a default is a sentinel that no global variable of its module holds")
     # The cached function's own defaults are covered by its arguments, but a wrapper's are not.
     if above or hasattr(function, "__wrapped__"):
-        defaults = [*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values()]
         texts += [f"default{{{text_of_used(each, [*above, function])}}}" for each in defaults]
     used = zip(function.__code__.co_freevars, function.__closure__ or (), strict=True)
     for variable, cell in used:
