@@ -60,7 +60,18 @@ TIMEOUT_S = 3600
 HANG_S = 300
 """A test that takes this long ends the run with its traceback."""
 
-FAILING_IN_0_11 = {}
+FAILING_IN_0_11 = {
+    "its fake nodes answer as release 0.10.0 does": (
+        "cli/commands/test_actors.py::test_a_member_of_the_last_release_must_be_upgraded",
+        "cli/commands/test_story.py::test_a_node_that_started_after_the_period_began_is_named",
+        "cli/commands/test_story.py::test_a_period_chooses_the_lines_by_the_clock_of_the_cluster",
+        "cli/commands/test_story.py::test_an_uncorrected_clock_does_not_hide_the_lines_of_other_nodes",
+        "cli/commands/test_story.py::test_each_node_whose_decisions_are_missing_is_named",
+    ),
+    "it lists all options, and these have changed": (
+        "config/test_config.py::test_every_option_can_come_from_each_source",
+    ),
+}
 """The tests of 0.11.0 that fail, by reason. Each has an upgrade step, or was undocumented."""
 EXCEPTIONS = {
     "eda9f07ec": {name: why for why, names in FAILING_IN_0_11.items() for name in names},
