@@ -118,7 +118,7 @@ class InfoCommand:
 
     async def _memory(self) -> _Fields:
         """The memory of this node: `used_memory` is that of its records."""
-        fields = self._setting("maxmemory-policy")
+        fields = self._setting("maxmemory-policy") | self._setting("hypercache-evicts-state")
         if not self._client.may_read_all:
             return fields
         try:

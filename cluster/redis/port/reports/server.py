@@ -3,7 +3,7 @@
 Monitors show these answers, and programs decide by them. So what is not known is left out.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, Final
 
 from cluster.config import Config
@@ -71,6 +71,7 @@ class Reports:
         settings: the options of the node as CONFIG GET names them; see `settings_of`.
         master: the name that SENTINEL knows, and the addresses at which clients reach the ports.
         spreads: see `--resp-spread`.
+        evicted: see `--resp-evict`.
 
     Attributes:
         connections: the open ones, by number; None while one has a command to execute.
@@ -88,6 +89,7 @@ class Reports:
         master: tuple[str, Mapping[PortKind, str]] = ("", {}),
         *,
         spreads: bool = False,
+        evicted: Collection[int] = (),
         refusals: RefusalLog | None = None,
     ) -> None:
         self._store: Final = store
@@ -97,6 +99,7 @@ class Reports:
         self._settings: Final = {**SETTINGS, **(settings or {})}
         self._master_name, self.addresses = master
         self._spreads: Final = spreads
+        self._evicted: Final = evicted
         self._masters: Final = set(PortKind if spreads else ())
         """The ports to which a sentinel may have sent clients."""
         self.connections: Final[dict[int, RespStream | None]] = {}
@@ -122,11 +125,18 @@ class Reports:
         return wrong_subcommand("command", arguments[0], ("count", "getkeys"))
 
     def settings_for(self, client: RespClient) -> Mapping[str, str]:
-        """The settings that hold at the port and in the database of a client."""
+        """The settings that hold at the port and in the database of a client.
+
+        Redis has no policy that evicts only plain values. `volatile-lfu` would promise to keep keys
+        without an expiry, so a cache database says `allkeys-lfu` even if it keeps its state.
+        """
         settings = self._settings | {"databases": str(len(client.port.databases))}
         settings["maxmemory"] = str(total_of(self.log.node.registry, "memory_limit_bytes"))
         if client.database in ORDERED_DATABASES:
             settings["maxmemory-policy"] = "noeviction"
+        evicts = settings.get("maxmemory-policy") != "noeviction"
+        evicts_state = evicts and client.database in self._evicted
+        settings["hypercache-evicts-state"] = "yes" if evicts_state else "no"
         return settings
 
     def config(self, arguments: Sequence[bytes], client: RespClient) -> Answer:

@@ -16,6 +16,8 @@ from cluster.redis.port.reports import info, server
 from tests.gateway.kit.identities import rules
 from tests.redis.port.talk import redis_cluster, talker
 
+KEEPS_ALL = b"noeviction", b"no"
+
 
 def test_settings_are_the_options_of_the_node():
     names = ("appendonly", "appendfsync", "maxmemory-policy")
@@ -53,6 +55,27 @@ async def test_a_database_announces_only_what_it_executes(database, version, num
             await say("COMMAND INFO HTTL") != [None],
             await say("COMMAND GETKEYS ZUNIONSTORE a 2 b c WEIGHTS 1 2") == [b"a", b"b", b"c"],
         ] == [database > 15] * 3
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("eviction", "expected"),
+    [
+        ("lfu", {0: (b"allkeys-lfu", b"no"), 1: (b"allkeys-lfu", b"yes"), 16: KEEPS_ALL}),
+        ("none", {0: KEEPS_ALL, 1: KEEPS_ALL}),
+    ],
+)
+@virtual()
+async def test_a_database_says_what_it_evicts(eviction, expected):
+    options = {"memory_max_bytes": 64 << 20, "eviction": eviction, "resp_evict": (1,)}
+    async with redis_cluster(1, **options) as cluster:
+        say = await talker(cluster)
+        for database, values in expected.items():
+            await say(f"SELECT {database}")
+            settings = await say("CONFIG GET *")
+            assert (settings[b"maxmemory-policy"], settings[b"hypercache-evicts-state"]) == values
+            lines = b"maxmemory_policy:%s\r\nhypercache_evicts_state:%s\r" % values
+            assert lines in await say("INFO memory")
 
 
 @virtual()
