@@ -172,8 +172,8 @@ class ScriptRun:
         self._again: Final = partial(ScriptRun, script, cell.copy(), time_us, seed, limits)
         self.written: Final[list[Call]] = []
         self.messages: Final[list[tuple[bytes, bytes]]] = []
-        self._refused: Problem | None = None
-        """Set if it has used another key. That fails the run, even if the script catches it."""
+        self._wanted_other_key = False
+        """That fails the run, even if the script catches the error."""
         cell.reseed(seed)
         given = script.source, script.keys, script.arguments, self._call, cell.value_max
         try:
@@ -182,7 +182,8 @@ class ScriptRun:
             self.answer = run_script(*given, seed=seed, limits=limits, version=RedisVersion.CACHE)
         except CommandError as error:
             self.answer = error.problem
-        self.answer = self._refused or self.answer
+        if self._wanted_other_key:
+            self.answer = _OTHER_KEY
 
     async def publish(self) -> Answer:
         """Publish the messages, once the changes are stored; returns the final answer.
@@ -208,8 +209,8 @@ class ScriptRun:
             return command
         keys = command.keys_of(words)
         if command.uses_all_keys or (keys and [*keys] != [*self._script.keys]):
-            self._refused = not_one_key("which it gets in KEYS[1]")
-            return self._refused
+            self._wanted_other_key = True
+            return _OTHER_KEY
         if command.needs_order:
             text = NEEDS_ORDER.format(command.name)
             return Problem(text, is_limit=True, cause=ErrorCause.NEEDS_ORDER)
@@ -266,3 +267,6 @@ def not_one_key(how: str) -> Problem:
         is_limit=True,
         cause=ErrorCause.NEEDS_ORDER,
     )
+
+
+_OTHER_KEY: Final = not_one_key("which it gets in KEYS[1]")

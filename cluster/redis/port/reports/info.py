@@ -17,12 +17,14 @@ from cluster.errors import ClusterError
 from cluster.net.addresses import parse_address
 from cluster.parsing.option_table import release
 from cluster.redis.channels import Channels
-from cluster.redis.core.versions import version_in
+from cluster.redis.core.versions import RedisVersion, version_in
 from cluster.redis.port.client import RespClient
 from cluster.redis.port.cluster_queries import ClusterQueries
 from cluster.redis.port.keyspace import DATABASES, Keyspace
 from cluster.redis.port.reports.server import Reports
 
+VERSION: Final = RedisVersion.ORDERED.value
+"""The version that the simulated Redis server reports."""
 FEW_KEYS: Final = 1_000
 FEW_BYTES: Final = 4 << 20
 """INFO reads all keys if there are no more, and this node stores no more bytes."""
