@@ -6,12 +6,19 @@ that a queue in use neither loses nor doubles a task between two pages.
 """
 
 import re
-from itertools import chain, compress
+from itertools import compress
 from typing import Any, Final
+
+import attrs
 
 from cluster.cli.backups.importing import Importer, record_of
 from cluster.cli.backups.redis_link import TOO_LARGE, Command, RedisSource, SourceRefusal
-from cluster.cli.backups.redis_values import body_from, piece_from, with_expiries
+from cluster.cli.backups.redis_values import (
+    body_from,
+    has_unowned_entries,
+    piece_from,
+    with_expiries,
+)
 from cluster.cli.backups.retrying import Retry
 from cluster.cli.terminal.progress import Show
 from cluster.cli.terminal.quoting import quoted_key
@@ -55,6 +62,8 @@ _TASK_QUEUE_PREFIXES: Final = (
 )
 _DJANGO_KEY: Final = re.compile(rb"[^:]*:\d+:")
 """Django's keys begin with `KEY_PREFIX` and a version."""
+_NO_FIELD_EXPIRY: Final = re.compile("unknown command|needs an ordered database", re.IGNORECASE)
+"""How Redis before 7.4, and the cache port of a node, refuse HPEXPIRETIME."""
 _NEEDS_ORDER: Final = "needs an ordered database: import with --database 16, or --ordered"
 MEMBER_BYTES: Final = 1024
 """Guessed size of a member, by which the values are divided that Redis has to hold ready."""
@@ -87,10 +96,9 @@ class RedisCopy:
         self._show: Final = show
         self._retry: Final = retry
         self._database = self._target = 0
-        self._plain_databases = set[int]()
-        """Those in which no hash field expires, according to INFO."""
-        self._has_expiretime = self.is_stale = self.is_shard = False
+        self._has_expiretime = self._has_field_expiry = self.is_stale = self.is_shard = False
         self._total = 0
+        self._part, self._part_bytes = ExportPart(), 0
         self.targets: Final = dict[int, int]()
         self.advice: Final = set[str]()
 
@@ -132,6 +140,10 @@ class RedisCopy:
         for database, target in self.targets.items():
             self._target = target
             _required(await self._select(database), "SELECT")
+            (answer,) = await self._link.ask([(b"HPEXPIRETIME", b"", b"FIELDS", b"1", b"")])
+            self._has_field_expiry = not (
+                isinstance(answer, SourceRefusal) and _NO_FIELD_EXPIRY.search(answer.text)
+            )
             cursor = None
             while cursor != b"0":
                 scan = (b"SCAN", cursor or b"0", b"COUNT", b"%d" % LISTED_KEYS_MAX)
@@ -157,8 +169,6 @@ class RedisCopy:
             self.is_stale = True
             self.advice.add("this replica has no link to its master: keys may be old or missing")
         if b"# Keyspace" in info:
-            plain = rb"(?m)^db(\d+):(?!.*(?:subexpiry|keys_with_volatile_items)=[1-9])"
-            self._plain_databases = {*map(int, re.findall(plain, info))}
             rows = re.findall(rb"(?m)^db(\d+):keys=(\d+)", info)
             sizes = {int(database): int(keys) for database, keys in rows}
             if only is None:
@@ -268,8 +278,6 @@ class RedisCopy:
         is_ordered = self._target in ORDERED
         record_max = importer.value_max + MEMBERS_MAX * SCORE_BYTES_MAX
         await self._link.send(commands)
-        part = ExportPart(database=self._target)
-        size = 0
         hashes = list[KeyPiece]()
         for key, kind in kinds.items():
             value = await (self._link.answer() if is_ordered else self._link.answer(record_max))
@@ -283,46 +291,53 @@ class RedisCopy:
                 self._leave_out(key, end_ms.text)
             elif value in (None, []) or end_ms == _ABSENT:
                 importer.done.expired += 1
-            elif kind == b"hash" and self._database not in self._plain_databases:
+            elif kind == b"stream" and has_unowned_entries(value):
+                self._leave_out(key, "pending entries have no consumer (XNACK); claim them first")
+            elif kind == b"hash" and self._has_field_expiry:
                 hashes.append(piece_from(key, kind, value, max(0, end_ms)))
-            elif is_ordered:
-                part.pieces.append(piece_from(key, kind, value, max(0, end_ms)))
-                size += part.pieces[-1].weight
             else:
-                part.keys.append(prefix_of(self._target) + key)
-                body = body_from(kind, value)
-                is_counter = count_of_body(body) is not None  # Redis does not record increments
-                part.records.append(record_of(body, max(0, end_ms), protect=is_counter))
-                size += len(part.records[-1])
-            if size >= PART_BYTES:
-                await importer.write(part, self._retry)
-                part = ExportPart(database=self._target)
-                size = 0
-        await self._add_hashes(part, hashes)
-        await importer.write(part, self._retry)
+                await self._add(piece_from(key, kind, value, max(0, end_ms)))
+        await self._add_hashes(hashes)
+        await self._flush()
 
-    async def _add_hashes(self, part: ExportPart, hashes: list[KeyPiece]) -> None:
-        """Add hashes to a part, after asking when their fields expire."""
+    async def _add_hashes(self, hashes: list[KeyPiece]) -> None:
+        """Add hashes, after asking when their fields expire."""
         questions = [
             (b"HPEXPIRETIME", x.key, b"FIELDS", b"%d" % x.length, *(name for name, _ in x.members))
             for x in hashes
         ]
-        for piece, answer in zip(hashes, await self._link.ask(questions), strict=True):
-            is_refused = isinstance(answer, SourceRefusal)
-            times = [NEVER] * piece.length if is_refused else answer
-            if is_refused and "unknown command" not in answer.text.lower():  # as before Redis 7.4
-                self._leave_out(piece.key, answer.text)
+        for piece, times in zip(hashes, await self._link.ask(questions), strict=True):
+            if isinstance(times, SourceRefusal):
+                why = f"HPEXPIRETIME is needed to find out when its fields expire: {times.text}"
+                self._leave_out(piece.key, why)
             elif self._target in ORDERED:
-                part.pieces.append(with_expiries(piece, times))
+                await self._add(with_expiries(piece, times))
             elif max(times) >= 0:
                 self._leave_out(piece.key, f"a hash with expiring fields {_NEEDS_ORDER}")
             elif NEVER in times:  # any other fields have expired since they were read
-                fields = compress(piece.members, (each == NEVER for each in times))
-                part.keys.append(prefix_of(self._target) + piece.key)
-                body = body_from(b"hash", [*chain.from_iterable(fields)])
-                part.records.append(record_of(body, piece.expiry_ms))
+                fields = [*compress(piece.members, (each == NEVER for each in times))]
+                await self._add(attrs.evolve(piece, members=fields, length=len(fields)))
             else:
                 self._importer.done.expired += 1
+
+    async def _add(self, piece: KeyPiece) -> None:
+        """Add a whole key to the current part, and store that once it is large."""
+        part = self._part
+        if self._target in ORDERED:
+            part.pieces.append(piece)
+            self._part_bytes += piece.weight
+        else:
+            body = body_from(piece.type_name, piece.members)
+            is_counter = count_of_body(body) is not None  # Redis does not record increments
+            part.keys.append(prefix_of(self._target) + piece.key)
+            part.records.append(record_of(body, piece.expiry_ms, protect=is_counter))
+            self._part_bytes += len(body)
+        if self._part_bytes >= PART_BYTES:
+            await self._flush()
+
+    async def _flush(self) -> None:
+        await self._importer.write(attrs.evolve(self._part, database=self._target), self._retry)
+        self._part, self._part_bytes = ExportPart(), 0
 
     async def _expiry(self, asked_ms: int) -> Any:
         """Read the answers about a key's expiry; returns what PEXPIRETIME of Redis 7 would."""

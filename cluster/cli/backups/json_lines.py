@@ -16,15 +16,18 @@ import codecs
 import io
 import json
 import re
-from collections.abc import Callable, Iterator
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
+from math import isfinite, isinf
 from typing import Any, Final
 
 import attrs
 import msgpack
 
 from cluster.cli.backups.importing import record_of
+from cluster.cli.backups.redis_values import body_from
 from cluster.cli.backups.written_values import written_value
 from cluster.cli.terminal.output import json_text
 from cluster.client.typed_values import unpacked
@@ -38,17 +41,24 @@ from cluster.core.types import WALL_MS_MAX, CoreError, check_key
 from cluster.errors import InvalidValue
 from cluster.management.exports.export_file import PART_BYTES, ExportPart
 from cluster.parsing.text_file import UNDECODABLE, text_stream
+from cluster.redis.core.commands.cell import CommandError
 from cluster.redis.core.commands.packed import (
     TYPE_NAMES,
-    Collection,
-    Hash,
     NoCollectionError,
     Set,
     SortedSet,
-    body_of_collection,
     collection_of,
 )
+from cluster.redis.core.commands.sorted_sets import score_in
 from cluster.redis.core.ordered.commands.layout import digest_of
+from cluster.redis.core.ordered.commands.stream_notes import (
+    PendingEntry,
+    StreamConsumer,
+    StreamGroup,
+    StreamPast,
+    id_in,
+    note_in,
+)
 from cluster.redis.core.ordered.pieces import (
     EXPIRING_FIELD_WORDS,
     STREAM,
@@ -74,6 +84,7 @@ EPOCH_S_MIN: Final = 1_000_000_000
 _ENCODINGS: Final = {"bytes": rec.BYTES, "serializer": rec.CUSTOM, "msgpack": rec.MSGPACK}
 _NAMES: Final = {encoding: name for name, encoding in _ENCODINGS.items()}
 _UNFIT: Final = (ValueError, TypeError, OverflowError, RecursionError, CoreError, InvalidValue)
+_ROWS: Final = {"hash": "[field, value]", "zset": "[score, member]", STREAM: "[id, field, value]"}
 _PYTHON: Final = "python"
 """The type of a value in which objects such as `{"$date": "2030-01-31"}` stand for other types."""
 _MARK: Final = re.compile(r'"export": ?"(start|end)"}\s*$')
@@ -123,7 +134,7 @@ def line_of(key: bytes, record: bytes) -> bytes:
     if encoding in {rec.STR, rec.MSGPACK}:
         with suppress(*_UNFIT):  # it has no readable form
             line = json_text({"key": key, **_readable(body), **more})
-            if encoding == rec.STR or _body_in(json.loads(line)) == body:
+            if encoding == rec.STR or _body_in(json.loads(line), lambda: 0) == body:
                 return f"{line}\n".encode()
     payload = body[1:]
     value = {"b64": base64.b64encode(payload).decode()} if encoding == rec.MSGPACK else payload
@@ -172,6 +183,8 @@ def _readable(body: bytes) -> dict[str, Any]:
         json.dumps(value)  # refuses bytes, timestamps and the like
         is_plain = msgpack.packb(value) == payload
         return {"value": value} if is_plain else {"type": _PYTHON, "value": value}
+    if type(found) is SortedSet and not all(map(isfinite, found.values())):
+        raise ValueError("JSON has only finite numbers")
     return {"type": TYPE_NAMES[type(found)], "value": [*found] if type(found) is Set else found}
 
 
@@ -318,6 +331,23 @@ def _lines(data: Stored, chars_max: int) -> Iterator[tuple[str | None, int]]:
             is_long = False
 
 
+def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    fields = dict(pairs)
+    if len(fields) < len(pairs):
+        _check_distinct(name for name, _ in pairs)
+    return fields
+
+
+def _float(text: str) -> float:
+    if isinf(number := float(text)):
+        raise ValueError(f"the number {text:.80} is too large for a float")
+    return number
+
+
+_DECODER: Final = json.JSONDecoder(object_pairs_hook=_object, parse_float=_float)
+"""Refuses what `json.loads` would silently drop, or turn into infinity."""
+
+
 def _parsed(line: str | None, wall_ms: Callable[[], int]) -> _RecordLine | _PieceLine | None:
     """Return the key and record of a line, or its ordered database and piece; None: it is empty."""
     if line is None:
@@ -329,11 +359,12 @@ def _parsed(line: str | None, wall_ms: Callable[[], int]) -> _RecordLine | _Piec
         raise ValueError(
             "it starts a JSON array; write one object on each line, as jq -c '.[]' does"
         )
-    fields = json.loads(line)
+    fields = _DECODER.decode(line)
     if type(fields) is not dict or "key" not in fields or "value" not in fields:
         raise ValueError('it is not an object with "key" and "value"')
     database = _database_in(fields.get("database"))
-    if fields.get("type") == STRING:
+    # Only Redis clients read the other databases, and they cannot read the values of Python.
+    if fields.get("type") == STRING or (database and fields.get("type") is None):
         fields["type"] = "bytes"
     known = ORDERED_FIELDS if database in DATABASES else FIELDS
     for name in fields:
@@ -351,7 +382,7 @@ def _parsed(line: str | None, wall_ms: Callable[[], int]) -> _RecordLine | _Piec
     protect = fields.get("protected", False)
     if type(protect) is not bool:
         raise ValueError('"protected" must be true or false')
-    record = record_of(_body_in(fields), _expiry_in(fields, wall_ms), protect=protect)
+    record = record_of(_body_in(fields, wall_ms), _expiry_in(fields, wall_ms), protect=protect)
     return _RecordLine(key, record)
 
 
@@ -382,35 +413,81 @@ def _database_in(given: Any) -> int:
 
 
 def _piece_in(key: bytes, fields: dict[str, Any], wall_ms: Callable[[], int]) -> KeyPiece:
-    expiry_ms = _expiry_in(fields, wall_ms)
-    kind = fields.get("type", "bytes")
+    kind = STRING if fields["type"] == "bytes" else fields["type"]
+    if kind not in [*TYPES]:
+        raise ValueError(f"the type {kind!r:.80} is not one of {', '.join(TYPES)}")
+    if (kind == STREAM) != ("last_id" in fields):
+        raise ValueError('a stream needs a "last_id", and other types have none')
     value = fields["value"]
-    if kind == "bytes":
-        kind = STRING
-        value = [str(value) if type(value) is int else value]
-    elif kind == "hash" and type(value) is dict:  # objects, as in other databases
-        value = [[field, content] for field, content in value.items()]
-    elif kind == "zset" and type(value) is dict:
-        value = [[str(score), name] for name, score in value.items()]
-    if type(kind) is not str or type(value) is not list:
-        raise ValueError('in an ordered database, a value whose "type" is not bytes must be a list')
-    members: list[Member] = []
-    has_expiries = kind == "hash" and _has_field_expiries(value)
-    for member in value:
-        words = member if type(member) is list else [member]
-        if has_expiries:
-            at = words[2] if words[2:] else None
-            words = [*words[:2], str(_expiry_in({"expires_at": at}, wall_ms)), *words[3:]]
-        members.append([_bytes(word, "a member") for word in words])
+    members = [(_string(value),)] if kind == STRING else _members(kind, value, wall_ms)
     at, length = fields.get("from", 0), fields.get("length", len(members))
     if type(at) is not int or type(length) is not int or not 0 <= length <= WALL_MS_MAX:
         raise ValueError('"from" and "length" must be member counts')
     last_id = _bytes(fields.get("last_id", ""), '"last_id"')
-    return checked(KeyPiece(key, kind, members, length, at, expiry_ms, last_id))
+    piece = checked(KeyPiece(key, kind, members, length, at, _expiry_in(fields, wall_ms), last_id))
+    if kind == STREAM and piece.is_whole:
+        _check_notes(piece)
+    return piece
 
 
-def _has_field_expiries(rows: list[Any]) -> bool:
-    return any(type(row) is list and len(row) == EXPIRING_FIELD_WORDS for row in rows)
+def _members(kind: str, value: Any, wall_ms: Callable[[], int]) -> Sequence[Member]:
+    """Return the members of a collection in any database, in the form that pieces have."""
+    if kind in {"hash", "zset"} and type(value) is dict:
+        value = [[*pair] if kind == "hash" else [*reversed(pair)] for pair in value.items()]
+    if type(value) is not list or not (value or kind == STREAM):
+        form = "object or array" if kind in {"hash", "zset"} else "array"
+        raise ValueError(f"the value of a {kind} must be a JSON {form} that is not empty")
+    if kind in {"list", "set"}:
+        members = [(_bytes(each, f"a member of a {kind}"),) for each in value]
+        return members if kind == "list" else [*dict.fromkeys(members)]
+    if not all(type(row) is list and len(row) > 1 for row in value):
+        raise ValueError(f"each row of a {kind} must be a list like {_ROWS[kind]}")
+    if kind == "zset":
+        value = [[_score(score), *rest] for score, *rest in value]
+    elif kind == "hash" and any(len(row) == EXPIRING_FIELD_WORDS for row in value):
+        value = [
+            [*row[:2], str(_expiry_in({"expires_at": [*row, None][2]}, wall_ms)), *row[3:]]
+            for row in value
+        ]
+    rows = [tuple(_bytes(word, f"an item of a {kind}") for word in row) for row in value]
+    if kind != STREAM:
+        rows = [*dict.fromkeys(rows)]
+        _check_distinct(row[1] if kind == "zset" else row[0] for row in rows)
+    return rows
+
+
+def _score(value: Any) -> str:
+    with suppress(CommandError):
+        if type(value) in {int, float, str}:
+            return repr(score_in(str(value).encode()))
+    raise ValueError(f"the scores of a zset must be numbers, not {value!r:.80}")
+
+
+def _check_distinct(names: Iterable[str | bytes]) -> None:
+    for name, count in Counter(names).items():
+        if count > 1:
+            raise ValueError(f"{name!r:.80} has {count} values; keep one of them")
+
+
+def _check_notes(stream: KeyPiece) -> None:
+    """Refuse consumer groups that a node would reject only after it has stored the entries."""
+    entries, notes = stream.entries_and_notes()
+    last_id = id_in(entries[-1][0]) if entries else 0
+    owners = set[tuple[bytes, ...]]()
+    for words in notes:
+        match note_in(words):
+            case StreamPast(past_id, removed) if removed >= 0:
+                last_id = max(last_id, past_id)
+            case StreamGroup(name):
+                owners.add((name,))
+            case StreamConsumer(group, name) if (group,) in owners:
+                owners.add((group, name))
+            case PendingEntry(group, name) if (group, name) in owners:
+                pass
+            case _:
+                raise ValueError(f"the row {words!r:.80} is invalid, or precedes its owner's row")
+    if notes and last_id != id_in(stream.last_id):
+        raise ValueError('"last_id" differs from the last id in the rows of the stream')
 
 
 def _reason(error: Exception) -> str:
@@ -419,7 +496,7 @@ def _reason(error: Exception) -> str:
     return "it is nested too deeply" if isinstance(error, RecursionError) else str(error)
 
 
-def _body_in(fields: dict[str, Any]) -> bytes:
+def _body_in(fields: dict[str, Any], wall_ms: Callable[[], int]) -> bytes:
     kind = fields.get("type")
     value = fields["value"]
     if kind is None:
@@ -432,9 +509,16 @@ def _body_in(fields: dict[str, Any]) -> bytes:
         raise ValueError(f"the type {kind!r:.80} is not one of {', '.join(known)}")
     if kind == _PYTHON:
         return ValueCodec().encode(json.loads(json.dumps(value), object_hook=_typed))
+    if kind == "bytes":
+        return bytes((rec.BYTES,)) + _string(value)
+    if kind == "msgpack" and type(value) is not dict:
+        raise ValueError('a value of type msgpack must be {"b64": ...}; for JSON, omit the "type"')
     if kind in _ENCODINGS:
         return bytes((_ENCODINGS[kind],)) + _bytes(value, f"a value of type {kind}")
-    return body_of_collection(_collection(kind, value))
+    members = _members(kind, value, wall_ms)
+    if checked(KeyPiece(b"", kind, members, len(members))).has_field_expiries:
+        raise ValueError('fields can expire only in an ordered "database", 16 to 31')
+    return body_from(kind, members)
 
 
 def _typed(fields: dict[str, Any]) -> Any:
@@ -443,31 +527,11 @@ def _typed(fields: dict[str, Any]) -> Any:
     return written_value(name[1:], fields[name]) if is_typed else fields
 
 
-def _collection(kind: str, value: Any) -> Collection:
-    """Convert the JSON value of a list, set, hash or zset; the last two may be lists of pairs."""
-    is_list = kind in {"list", "set"}
-    if not is_list and type(value) is list and all(type(each) is list for each in value):
-        if kind == "hash" and _has_field_expiries(value):
-            raise ValueError('fields can expire only in an ordered "database", 16 to 31')
-        value = dict(value) if kind == "hash" else {name: float(score) for score, name in value}
-    has_form = type(value) is (list if is_list else dict)
-    if not value or not has_form:
-        raise ValueError(
-            f"a {kind} must be {'a list' if is_list else 'an object'} that is not empty"
-        )
-    if is_list:
-        members = [_bytes(each, f"a member of a {kind}") for each in value]
-        return members if kind == "list" else Set(dict.fromkeys(members))
-    if kind == "hash":
-        return Hash(
-            {
-                _bytes(field, "a field"): _bytes(content, "a field")
-                for field, content in value.items()
-            }
-        )
-    if any(type(each) not in {int, float} or each != each for each in value.values()):  # noqa: PLR0124 - NaN
-        raise ValueError("the scores of a zset must be numbers")
-    return SortedSet({_bytes(name, "a member"): float(each) for name, each in value.items()})
+def _string(value: Any) -> bytes:
+    """Return the value of a Redis string, in which a counter has digits."""
+    if type(value) is int:
+        return b"%d" % value
+    return _bytes(value, 'unless "type" names a collection, the value')
 
 
 def _bytes(value: Any, what: str) -> bytes:

@@ -9,33 +9,32 @@ from cluster.core.storage.record import BYTES
 from cluster.redis.core.commands.expiry import ABSENT, NEVER
 from cluster.redis.core.commands.packed import Hash, Set, SortedSet, body_of_collection
 from cluster.redis.core.ordered.commands.layout import FIELD_EXPIRY_MS_MAX
-from cluster.redis.core.ordered.pieces import KeyPiece, Member
+from cluster.redis.core.ordered.pieces import STRING, KeyPiece, Member
 
 
-def body_from(kind: bytes, value: Any) -> bytes:
-    """Return the value of a key for databases 0 to 15."""
-    if kind == b"string":
-        return bytes((BYTES,)) + bytes(value)
-    if kind == b"list":
-        return body_of_collection(value)
-    if kind == b"set":
-        return body_of_collection(Set(dict.fromkeys(value)))
-    if kind == b"hash":
-        return body_of_collection(Hash(_pairs(value)))
-    return body_of_collection(SortedSet((name, float(score)) for name, score in _pairs(value)))
+def body_from(kind: str, members: Sequence[Member]) -> bytes:
+    """Return the value of a key for databases 0 to 15, given the members of its piece."""
+    if kind == STRING:
+        return bytes((BYTES,)) + members[0][0]
+    if kind == "list":
+        return body_of_collection([element for (element,) in members])
+    if kind == "set":
+        return body_of_collection(Set((name, None) for (name,) in members))
+    if kind == "hash":
+        return body_of_collection(Hash((name, content) for name, content in members))
+    return body_of_collection(SortedSet((name, float(score)) for score, name in members))
 
 
 def piece_from(key: bytes, kind: bytes, value: Any, expiry_ms: int) -> KeyPiece:
-    """Return a whole key for an ordered database."""
+    """Return a whole key, given the answer to the command that reads its type."""
     members = list[Member]()
     last_id = b""
     if kind == b"stream":
         stream = dict(_pairs(value))
         last_id = stream[b"last-generated-id"]
         members += ([entry_id, *words] for entry_id, words in stream[b"entries"])
-        if stream[b"groups"] or last_id == b"0-0":
-            for row in _stream_notes(stream):
-                members.append([b"%d" % word if type(word) is int else word for word in row])
+        for row in _stream_notes(stream):
+            members.append([b"%d" % word if type(word) is int else word for word in row])
     elif kind == b"hash":
         members += _pairs(value)
     elif kind == b"zset":
@@ -54,6 +53,15 @@ def with_expiries(piece: KeyPiece, times: Sequence[int]) -> KeyPiece:
     expiries = (b"%d" % {NEVER: 0, ABSENT: 1}.get(x, min(x, FIELD_EXPIRY_MS_MAX)) for x in times)
     members = [(*pair, expiry) for pair, expiry in zip(piece.members, expiries, strict=True)]
     return attrs.evolve(piece, members=members)
+
+
+def has_unowned_entries(stream: Sequence[Any]) -> bool:
+    """Whether an answer to XINFO STREAM FULL has pending entries that no consumer owns."""
+    groups = (dict(_pairs(each)) for each in dict(_pairs(stream))[b"groups"])
+    return any(
+        len(group[b"pending"]) > sum(len(dict(_pairs(x))[b"pending"]) for x in group[b"consumers"])
+        for group in groups
+    )
 
 
 def _stream_notes(stream: dict[bytes, Any]) -> Iterator[Sequence[Any]]:

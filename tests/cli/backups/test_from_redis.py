@@ -17,6 +17,7 @@ from tests.cli.backups.test_backup import execute, run
 from tests.cli.backups.test_ordered import FAR_MS, SMALL, call
 from tests.cli.kit.fake_shell import World
 from tests.cluster.kit.memory_cluster import memory_cluster
+from tests.redis.port.talk import redis_cluster, talker
 
 URL = "redis://127.0.0.1"
 FIELD_TIMES = {(b"fading", b"f"): FAR_MS, (b"fading", b"gone"): -2, (b"faded", b"gone"): -2}
@@ -64,9 +65,7 @@ class Redis:
         first = more[0] if name == "XINFO" else first
         kind, value, left_ms = self.keys.get(first, (b"none", None, -2))
         if name == "INFO":
-            lines = (
-                b"db%d:keys=%d,subexpiry=1\r\n" % (n, len(x)) for n, x in self.databases.items()
-            )
+            lines = (b"db%d:keys=%d\r\n" % (n, len(x)) for n, x in self.databases.items())
             return b"# Keyspace\r\n" + b"".join(lines) if first == b"keyspace" else b""
         if name == "SELECT":
             self.keys = self.databases.get(int(first), {})
@@ -158,7 +157,10 @@ async def test_what_redis_refuses_is_told_in_one_line(monkeypatch, answers, code
 
 
 CONSUMER = [b"name", b"ada", b"seen-time", 7, b"pending", [[b"1-1", 5, 2]]]
-GROUP = [b"name", b"g", b"last-delivered-id", b"1-1", b"consumers", [CONSUMER]]
+GROUP = [
+    *(b"name", b"g", b"last-delivered-id", b"1-1"),
+    *(b"pending", [[b"1-1", b"ada", 5, 2]], b"consumers", [CONSUMER]),
+]
 ENTRIES = [[b"1-1", [b"f", b"a"]], [b"2-1", [b"f", b"b"]]]
 STREAM = [b"length", 2, b"last-generated-id", b"3-1", b"entries", ENTRIES, b"groups", [GROUP]]
 
@@ -363,8 +365,31 @@ async def test_a_field_that_expires_while_it_is_read_is_not_cached_for_ever(monk
 @pytest.mark.slow
 @virtual()
 @pytest.mark.parametrize("database", ["0", "16"])
-async def test_hashes_are_copied_from_a_redis_without_field_expiry(monkeypatch, database):
-    Redis(monkeypatch, {0: {b"h": (b"hash", [b"f", b"v"], -1)}}, HPEXPIRETIME="ERR unknown command")
+async def test_hashes_are_copied_from_a_server_without_field_expiry(monkeypatch, database):
+    async with redis_cluster(1, **SMALL) as cluster:
+        say = await talker(cluster)
+        of_the_cache_port = str(await say("HPEXPIRETIME h FIELDS 1 f")).removeprefix("-")
+        for refusal in ("ERR unknown command", of_the_cache_port):
+            keys = {b"h": (b"hash", [b"f", b"v"], -1)}
+            redis = Redis(monkeypatch, {0: keys}, HPEXPIRETIME=refusal)
+            ran = await run(cluster, "import", f"{URL}/0", "--database", database, "--overwrite")
+            assert (ran.code, ran.out) == (0, b"1 written\n")
+            asked_about = [words[1] for words in redis.asked if words[0] == b"HPEXPIRETIME"]
+            assert asked_about == [b""], "Redis 6 disconnects if a command has a million fields"
+
+
+@pytest.mark.slow
+@virtual()
+async def test_a_stream_keeps_its_counts_and_is_left_out_if_pending_entries_have_no_consumer(
+    monkeypatch,
+):
+    trimmed = [*STREAM[:-1], [], b"entries-added", 9, b"max-deleted-entry-id", b"0-7"]
+    nacked = [*STREAM[:-1], [[*GROUP[:-1], []]]]
+    Redis(monkeypatch, {0: {b"a": (b"stream", trimmed, -1), b"b": (b"stream", nacked, -1)}})
     async with memory_cluster(1, **SMALL) as cluster:
-        ran = await run(cluster, "import", f"{URL}/0", "--database", database)
-    assert (ran.code, ran.out) == (0, b"1 written\n")
+        ran = await run(cluster, "import", f"{URL}/0", "--database", "16")
+        assert (ran.code, ran.out, "XNACK" in ran.err) == (1, b"1 written, 1 left out\n", True)
+        info, count = await call(cluster, ["xinfo", "stream", "a"], ["dbsize"])
+    assert count == 1
+    assert b"entries-added\r\n:9\r\n" in info
+    assert b"max-deleted-entry-id\r\n" + encoded(b"0-7") in info

@@ -83,6 +83,37 @@ def test_an_ambiguous_line_is_refused(fields, advice):
     assert (found, advice in bad["line 1"]) == ([], True)
 
 
+@pytest.mark.parametrize("database", [2, 16])
+@pytest.mark.parametrize(
+    ("fields", "reason"),
+    [
+        ('"value": ["a"]', '"type" names a collection'),
+        ('"value": {"a": "1"}', '"type" names a collection'),
+        ('"value": true', "must be a string"),
+        ('"value": "a", "value": "b"', "'value' has 2 values"),
+        ('"type": "string", "value": ["a"]', "must be a string"),
+        ('"type": "msgpack", "value": "5"', "msgpack"),
+        ('"type": "list", "value": "a"', "JSON array"),
+        ('"type": "list", "value": [["a"]]', "must be a string"),
+        ('"type": "list", "value": ["a"], "last_id": "1-1"', "last_id"),
+        ('"type": "set", "value": [["a"]]', "must be a string"),
+        ('"type": "hash", "value": ["ab"]', "[field, value]"),
+        ('"type": "hash", "value": [["a", "1"], ["a", "2"]]', "2 values"),
+        ('"type": "hash", "value": {"a": "1", "a": "2"}', "2 values"),
+        ('"type": "hash", "value": [["a", "1", 4e9], ["a", "1"]]', "2 values"),
+        ('"type": "zset", "value": [["1", "a"], ["2", "a"]]', "2 values"),
+        ('"type": "zset", "value": [["1", "a", "b"]]', "2 words"),
+        ('"type": "zset", "value": [[true, "a"]]', "numbers"),
+        ('"type": "zset", "value": [["1_0", "a"]]', "numbers"),
+        ('"type": "zset", "value": [["1e999", "a"]]', "numbers"),
+        ('"type": "zset", "value": {"a": 1e999}', "too large"),
+    ],
+)
+def test_a_line_that_would_change_its_meaning_is_refused(database, fields, reason):
+    _, bad = read(f'{{"database": {database}, "key": "k", {fields}}}'.encode())
+    assert reason in bad["line 1"]
+
+
 @pytest.mark.parametrize("value", [{"1001": 5}, [[5, "1001"]]])
 def test_a_sorted_set_may_have_numbers_as_members(value):
     line = json.dumps({"key": "k", "type": "zset", "value": value}).encode()
