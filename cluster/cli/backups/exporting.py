@@ -1,6 +1,7 @@
 """Writes all keys of a running cluster into an export, page by page.
 
-The keys of each page are read at level QUORUM. Ordered databases come first, see `ordered_keys`.
+The keys of each page are read at level QUORUM. Ordered databases (`ordered_keys`) come last,
+because only their keys may exceed the memory limit when the backup of a full node is imported.
 If the only disk of some keys has failed, they are taken from memory instead; see `rescuing`.
 """
 
@@ -65,7 +66,6 @@ def place_in(data: Stored, prefix: bytes) -> Place:
     keys = 0
     is_begun = False
     listed = set[bytes]()
-    incomplete = list[int]()
     for part in parts_of(data):
         if isinstance(part, Damage):
             break
@@ -73,10 +73,8 @@ def place_in(data: Stored, prefix: bytes) -> Place:
             raise ConfigError("export: --resume needs the same --prefix as the original export")
         keys += part.key_count
         listed.update(part.keys)
-        if part.incomplete:
-            incomplete.append(part.incomplete)
-        if part.cursor:  # before the first one it begins again, with new commits of databases
-            place = Place(part.end, keys, part.cursor, listed, incomplete)
+        if part.cursor:  # ordered databases follow the last one, so they are read again
+            place = Place(part.end, keys, part.cursor, listed)
             listed = set()
         is_begun = True
     return place
@@ -130,7 +128,7 @@ class Exporter:
             return
         await retry(self._check_access)
         if not place.end:
-            await self._begin(ordered_parts(self._control, self._prefix, retry, remark))
+            self._begin()
         page = None
         if place.cursor is not None:
             page = await retry(partial(self._list, place.cursor))
@@ -138,17 +136,17 @@ class Exporter:
             next_page = await self._copy_and_list(page, retry)
             show(page.partitions, page.partitions - page.partition, "")
             page = next_page
-        self._writer.put(total=place.keys)
+        await self._end(ordered_parts(self._control, self._prefix, retry, remark))
 
     async def _rescue(self, rescue: Rescue) -> None:
         """Write the whole file from the nodes' memory."""
         if self.place.end:
             raise ConfigError("export: cannot resume while a disk is failing; omit --resume")
-        await self._begin(rescue.ordered_parts(int(self._shell.wall_s() * 1000)))
+        self._begin()
         async with aclosing(rescue.pages()) as pages:
             async for records in pages:
                 self._put(records)
-        self._writer.put(total=self.place.keys)
+        await self._end(rescue.ordered_parts(int(self._shell.wall_s() * 1000)))
 
     async def _check_access(self) -> None:
         """Refuse a token that may read only some of the keys: nodes would list just those."""
@@ -158,17 +156,18 @@ class Exporter:
         if isinstance(outcome, ClusterError):
             raise outcome
 
-    async def _begin(self, parts: AsyncGenerator[ExportPart]) -> None:
-        """Write the first frame, and the keys of the ordered databases."""
-        wall_ms = int(self._shell.wall_s() * 1000)
+    def _begin(self) -> None:
+        """Write the first frame."""
+        self._writer.put(wall_ms=int(self._shell.wall_s() * 1000), prefix=self._prefix)
+
+    async def _end(self, parts: AsyncGenerator[ExportPart]) -> None:
+        """Write the keys of the ordered databases, and the last frame."""
         async with aclosing(parts):
-            part = await anext(parts, None)
-            self._writer.put(wall_ms=wall_ms, prefix=self._prefix, has_ordered=part is not None)
-            while part is not None:
+            async for part in parts:
                 self.place.keys += self._writer.put_part(part)
                 if part.incomplete:
                     self.place.incomplete.append(part.incomplete)
-                part = await anext(parts, None)
+        self._writer.put(total=self.place.keys)
 
     async def _list(self, cursor: str) -> ListedPage:
         page = await self._listing.page(cursor, LISTED_KEYS_MAX)

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from cluster.cli.backups.json_lines import END_MARK, START_MARK, line_of, line_of_piece, with_mark
 from cluster.core.journal.frames import PREFIX as JOURNAL_PREFIX
-from cluster.management.exports.export_file import START, START_ORDERED, ExportPart, frame_of
+from cluster.management.exports.export_file import START_ORDERED, ExportPart, frame_of
 from cluster.management.exports.unpacking import GZIP
 
 BINARY: Final = "hc"
@@ -75,16 +75,12 @@ class ExportWriter:
         self.put(**{name: value for name in names if (value := getattr(part, name))})
         return part.key_count
 
-    def put(self, *, has_ordered: bool = False, **fields: Any) -> None:
-        """Write some fields of `ExportPart`; `total` ends the file.
-
-        The first call says whether the file `has_ordered` databases.
-        """
+    def put(self, **fields: Any) -> None:
+        """Write some fields of `ExportPart`; `total` ends the file."""
         if self._is_lines:
             data = self._lines(fields)
         else:
-            header = START_ORDERED if has_ordered else START
-            data = header if self._end == 0 else b""
+            data = START_ORDERED if self._end == 0 else b""
             data += frame_of(self._end + len(data), **fields)
         self._end += len(data)
         if self._gzip is not None:

@@ -208,7 +208,7 @@ async def _export(shell: Shell, arguments: argparse.Namespace) -> int:
         try:
             try:
                 exporter = await _write_keys(shell, arguments, file, kind, place)
-            except SnapshotLostError as error:  # so far, the file has only ordered databases
+            except SnapshotLostError as error:
                 shell.output.remark(f"starting again, because {error}")
                 file.truncate(0)
                 file.seek(0)

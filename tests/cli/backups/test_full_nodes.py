@@ -40,10 +40,16 @@ async def fill_queues(cluster):
             return
 
 
-@pytest.mark.parametrize(("nodes", "eviction"), [(1, "lfu"), (3, "none")])
+@pytest.mark.parametrize(
+    ("nodes", "eviction", "states"), [(3, "lfu", 0), (1, "lfu", 150), (1, "none", 100)]
+)
 @virtual()
-async def test_full_queues_and_the_results_of_their_workers(tmp_path, nodes, eviction):
+async def test_full_queues_and_the_results_of_their_workers(tmp_path, nodes, eviction, states):
+    values = {f"state:{number}": VALUE for number in range(states)}
     async with memory_cluster(nodes, eviction=eviction, **OPTIONS) as cluster:
+        async with cluster.client() as cache:
+            for key, value in values.items():
+                assert await cache.add(key, value, evictable=False)
         await fill_queues(cluster)
         before = await call(cluster, *LOOKS)
         await run(cluster, "export", tmp_path / "backup")
@@ -51,6 +57,8 @@ async def test_full_queues_and_the_results_of_their_workers(tmp_path, nodes, evi
         ran = await run(cluster, "import", tmp_path / "backup")
         assert (ran.code, ran.err) == (0, "")
         assert await call(cluster, *LOOKS) == before
+        async with cluster.client() as cache:
+            assert await cache.get_many(values) == values
         await trio.sleep(1)
         assert not await is_accepted(cluster, [b"rpush", b"celery", VALUE])
 
