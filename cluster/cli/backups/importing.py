@@ -62,11 +62,6 @@ def record_of(body: bytes, expiry_ms: int, *, protect: bool = False) -> bytes:
     )
 
 
-def _is_kept(outcome: Any) -> bool:
-    """Whether an `add` has kept an existing value, as a node of release 0.10.0 always does."""
-    return isinstance(outcome, tuple) and not outcome[0]
-
-
 @attrs.define
 class Imported:
     """The result of an import: how many keys were stored, skipped or unreadable.
@@ -304,10 +299,7 @@ class Importer:
             kind = AtomicKind.ADD
             operation = AtomicOperation(level, deadline, keys, kind, bodies, conditions, ttl_ms)
         await self._driver.run(operation)
-        outcomes = dict(zip(keys, operation.outcomes, strict=True))
-        if not self._skip_existing and (kept := [key for key in keys if _is_kept(outcomes[key])]):
-            outcomes |= await self._write(expiry_ms, Level.QUORUM, kept)
-        return outcomes
+        return dict(zip(keys, operation.outcomes, strict=True))
 
     def _stored(self, key: bytes, outcome: Any) -> bool:
         """Count the outcome of a write; False if it is an error that concerns other keys too."""

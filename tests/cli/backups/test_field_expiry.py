@@ -7,7 +7,6 @@ import trio
 
 from actors.testing import virtual
 from cluster.cli.backups.ordered_import import PieceSender
-from cluster.management.exports.export_file import parts_of
 from cluster.redis.core.commands.answers import decoded
 from tests.cli.backups.test_backup import run
 from tests.cli.backups.test_ordered import FAR_MS, SMALL, TASKS, call
@@ -71,16 +70,6 @@ async def test_fields_may_expire_between_the_pieces_of_an_import(tmp_path, monke
         ran = await run(cluster, "import", tmp_path / "backup.hc")
         assert (ran.code, ran.out, ran.err) == (0, b"1 written\n", "")
         assert await call(cluster, ["dbsize"], ["hlen", "h"], ["hexists", "h", "kept"]) == [1, 1, 1]
-
-
-@virtual()
-async def test_hashes_with_expiries_share_no_frame_with_keys_that_release_0_10_reads(tmp_path):
-    async with memory_cluster(1) as cluster:
-        await call(cluster, *(setting(n, ["f"], *["ex", 99] * (n % 2)) for n in range(8)))
-        await run(cluster, "export", tmp_path / "backup.hc")
-    parts = [each for each in parts_of((tmp_path / "backup.hc").read_bytes()) if each.pieces]
-    words = [{len(piece.members[0]) for piece in each.pieces} for each in parts]
-    assert {*map(frozenset, words)} == {frozenset([2]), frozenset([3])}
 
 
 @virtual()
