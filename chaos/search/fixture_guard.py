@@ -5,11 +5,15 @@ Invariant: an ordinary test gets the same fixtures whether or not a simulated te
 A test is guarded from its set-up until its own fixtures are torn down. A fixture with a wider scope
 is no part of a run. If an ordinary test uses it too, it is left alone, and so are its threads.
 Otherwise it is only kept from Redis and HyperCache, which its author takes to be simulated.
+
+Pytest cannot tell in advance which fixtures a test requests by name. So one that has used the
+simulated Redis is torn down before the next ordinary test, and set up again when it is needed.
 """
 
 import sys
 import threading
-from collections.abc import Generator
+from collections.abc import Callable, Generator
+from contextlib import ExitStack
 from contextvars import ContextVar
 from functools import partial
 from typing import Any, Final
@@ -29,6 +33,10 @@ from chaos.simulated.workers.redis.redis_py import simulate_redis_py
 from chaos.simulated.world import SimulatedWorld
 
 _IS_REPORTING: Final = ContextVar("is_reporting", default=False)
+_guarded: Final = set[object]()
+"""The wide fixtures that only simulated tests have used so far."""
+_simulated: Final = dict[object, Callable[[], None]]()
+"""The wide fixtures that may depend on the simulated Redis, each with its teardown."""
 
 
 class FixtureGuard(Fixtures):
@@ -71,6 +79,11 @@ class FixtureGuard(Fixtures):
             self.item.addfinalizer(self.close)
             self.item.addfinalizer(self.watch_threads())
 
+    @property
+    def commands(self) -> int:
+        """The number of commands that fixtures have sent to the simulated Redis."""
+        return self.redis.commands if self.redis else 0
+
     def take_refusal(self) -> Exception | None:
         """Return the error that must fail the current phase, even if it was caught."""
         error, self.refusal = self.refusal, None
@@ -108,7 +121,9 @@ def pytest_fixture_setup(
             bool(guard) and request.fixturename in _fixtures(request.node).argnames
         ):
             yield
-    elif guard and not _serves_ordinary_test(fixturedef, request):
+        return
+    commands = guard.commands if guard else 0
+    if guard and not _serves_ordinary_test(fixturedef, request):
         yield from _guard_wide_fixture(guard, fixturedef, request)
     else:
         before, teardown = {*threading.enumerate()}, Patches()
@@ -118,6 +133,11 @@ def pytest_fixture_setup(
             yield
         request.addfinalizer(partial(teardown.set, Fixtures, "current", None))
         Fixtures.foreign_threads.update({*threading.enumerate()} - before)
+    # Pytest tears down a fixture's dependents too, unless they have requested it by name.
+    may_depend = bool(_simulated) and "request" in fixturedef.argnames
+    if may_depend or (guard and guard.commands > commands):
+        _simulated[fixturedef] = partial(fixturedef.finish, request)
+        request.addfinalizer(partial(_simulated.pop, fixturedef))
 
 
 def _serves_ordinary_test(fixture: object, request: pytest.FixtureRequest) -> bool:
@@ -126,8 +146,12 @@ def _serves_ordinary_test(fixture: object, request: pytest.FixtureRequest) -> bo
         and not _is_skipped(item)
         for item in request.session.items
         if isinstance(item, pytest.Function) and request.node in item.listchain()
-        if not hasattr(item.function, "hypercache_search")
+        if not _is_simulated(item)
     )
+
+
+def _is_simulated(item: pytest.Item) -> bool:
+    return isinstance(item, pytest.Function) and hasattr(item.function, "hypercache_search")
 
 
 def _fixtures(item: pytest.Function) -> Any:
@@ -148,6 +172,9 @@ def _guard_wide_fixture(
 
     def guard_teardown() -> None:
         """Give it an empty Redis even without `redis=True`: a refusal would fail another test."""
+        if fixture not in _guarded:
+            return
+        _guarded.remove(fixture)
         later = FixtureGuard(guard.item, guard.addresses or True)
         teardown.callback(later.close)
         assert later.redis is not None, "it has addresses"
@@ -158,9 +185,24 @@ def _guard_wide_fixture(
         for each in filter(None, (guard, guard.redis)):
             patches.set(each, "is_wide", True)
         outcome = yield
+    _guarded.add(fixture)
     request.addfinalizer(guard_teardown)
     if outcome.excinfo or guard.refusal:  # or pytest would keep the result for later tests
         guard.item.addfinalizer(partial(fixture.finish, request))
+
+
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Before an ordinary test, tear down what may depend on the simulated Redis, newest first."""
+    with ExitStack() as stack:
+        for finish in () if _is_simulated(item) else _simulated.values():
+            stack.callback(finish)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_teardown(item: pytest.Item) -> None:
+    """Let the fixtures that an ordinary test has requested by name clean up the real Redis."""
+    if isinstance(item, pytest.Function) and not _is_simulated(item):
+        _guarded.difference_update(item._request._fixture_defs.values())  # noqa: SLF001 - no public way
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -26,7 +26,7 @@ from cluster.redis.core.commands.answers import OK, RESP3, Answer, encoded
 from cluster.redis.core.commands.calls import execute
 from cluster.redis.core.commands.cell import KeyCell
 from cluster.redis.core.commands.table import COMMANDS, Join
-from cluster.redis.port.reports.info import VERSION
+from cluster.redis.core.versions import RedisVersion
 
 SHARED: Final = (
     "a fixture with a wider scope than the function cannot use Redis in a test with redis=True, "
@@ -40,10 +40,12 @@ class FixtureRedis:
     Attributes:
         is_wide: whether a fixture that outlives the test is being set up.
         has_run: whether the run has started, after which this server has no data.
+        commands: the number of commands so far.
     """
 
     def __init__(self, addresses: Addresses) -> None:
         self.is_wide = self.has_run = False
+        self.commands = 0
         self._addresses: Final = addresses
         self._cells: Final = dict[tuple[int, bytes, bytes], KeyCell]()
         """By server, database and key."""
@@ -71,6 +73,7 @@ class FixtureRedis:
     def execute(self, address: str, database: bytes, command: SentCommand) -> Answer:
         """Return the reply to a command."""
         __tracebackhide__ = True
+        self.commands += 1
         row = COMMANDS.get(command.name)
         try:
             server = server_of(self._addresses, address)
@@ -132,7 +135,8 @@ class _Connection(RedisEndpoint):
             answer: Answer = OK
             if command.name == "hello":
                 self._protocol = RESP3
-                answer = {b"server": b"redis", b"version": VERSION, b"proto": RESP3}
+                version = RedisVersion.ORDERED.value
+                answer = {b"server": b"redis", b"version": version, b"proto": RESP3}
             elif command.name == "select":
                 self._database = command.words[1]
             elif command.name == "multi":

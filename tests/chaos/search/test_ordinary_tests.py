@@ -145,3 +145,55 @@ def test_a_fixture_is_real_from_setup_to_teardown_only_if_an_ordinary_test_runs(
     assert summary in out, out
     expected = ["conftest", *[f"setup {is_real}", f"teardown {is_real}"] * len(params)]
     assert (tmp_path / "notes").read_text().splitlines() == expected
+
+
+BY_NAME = """
+import pytest, redis, chaos
+from conftest import REDIS, note, reaches_the_real_port
+
+@pytest.fixture(scope="session")
+def store():
+    yield reaches_the_real_port()
+    note(f"store {reaches_the_real_port()}")
+
+@pytest.fixture(scope="module")
+def dependent(store):
+    return store
+
+@pytest.fixture(scope="module")
+def indirect(request):
+    return request.getfixturevalue("store")
+
+@pytest.fixture(scope="module")
+def cleanup():
+    yield
+    note(f"cleanup {reaches_the_real_port()}")
+
+@pytest.fixture(scope="module")
+def expensive():
+    note("expensive")
+
+@chaos.test(redis=True, seeds=1)
+async def test_before(world, store, dependent, indirect, cleanup, expensive):
+    await world.run_worker(redis.Redis(*REDIS).incr, "hits")
+
+def test_ordinary(request):
+    request.getfixturevalue("cleanup")
+    assert all(map(request.getfixturevalue, ["indirect", "dependent", "store"]))
+
+@chaos.test(redis=True, seeds=1)
+async def test_after(world, store, cleanup, expensive):
+    await world.run_worker(redis.Redis(*REDIS).incr, "hits")
+"""
+
+
+def test_a_fixture_that_an_ordinary_test_requests_by_name_is_real(tmp_path):
+    helpers = CONFTEST.partition("@pytest.fixture")[0].replace('get("k")', "flushall()")
+    with socket.socket() as held:
+        held.bind(("127.0.0.1", 0))
+        (tmp_path / "conftest.py").write_text(f"REDIS = {held.getsockname()}{helpers}")
+        (tmp_path / "test_app.py").write_text(BY_NAME)
+        out = run_pytest(tmp_path)
+    assert "3 passed in" in out, out
+    notes = (tmp_path / "notes").read_text().splitlines()
+    assert notes == ["conftest", "expensive", "store False", "cleanup True", "store True"]
