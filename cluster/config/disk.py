@@ -19,10 +19,6 @@ def _fsync_interval(text: str) -> float:
     return 0.0 if text == "0" or not duration_s(text) else _INTERVAL(text)
 
 
-def _history(text: str) -> float:
-    return 0.0 if text == "0" else duration_s(text)
-
-
 @attrs.frozen(kw_only=True, slots=False)
 class DiskOptions:
     """The journal."""
@@ -61,11 +57,6 @@ class DiskOptions:
         "reply before syncing, so that a crash can lose this window of writes; 0: sync first",
     )
     """The window is longer if the disk does not keep up."""
-
-    journal_history_s: float = option(
-        "journal-history", _history, "DURATION", "0", "has no effect: snapshots need no history"
-    )
-    """It is accepted so that the configurations of releases up to 0.10.0 still start a node."""
 
     accept_old_journals: bool = switch(
         "accept-old-journals",

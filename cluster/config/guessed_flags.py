@@ -48,6 +48,7 @@ _OTHER_GUESSES: Final = {
     "a node runs in the foreground: let systemd or Docker run it": "d daemon daemonize pidfile",
     "a node logs to standard error: redirect that with 2>FILE": "log logfile log-file log-outputs",
     "leave it out: every node is part of a cluster": "cluster-enabled server",
+    "leave it out: snapshots need no history": "journal-history",
     "a node uses one core: start one node for each": "t threads io-threads workers",
     "hypercache dev runs a cluster for development": "dev",
 }

@@ -120,7 +120,7 @@ ARGUMENTS: Final[Mapping[str, tuple[Parameter, ...]]] = {
         Parameter("first_database", "only the keys of database 0 of the Redis port", "boolean"),
     ),
     "databases": (
-        Parameter("check", "let nodes of release 0.10.0 look for lost pages", "boolean"),
+        Parameter("check", "ignored; commands of release 0.11.0 send it", "boolean"),
         Parameter("find", "look for these keys: in base64, separated by commas"),
     ),
     "ordered_export": (

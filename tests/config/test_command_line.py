@@ -46,6 +46,7 @@ def test_each_option_is_in_the_group_that_declares_it(capsys):
         ("--num_tokens 16", "use --virtual-nodes N"),
         ("--maxmemory 1gb", "use --memory-max SIZE"),
         ("--daemonize yes", "runs in the foreground"),
+        ("--journal-history 1h", "leave it out: snapshots need no history"),
         ("--join 10.0.0.1", TO_JOIN),
         ("--join=a:7946", TO_JOIN),
         ("-join 7946 --node-id n2", TO_JOIN),

@@ -60,7 +60,6 @@ def test_every_option_can_come_from_each_source(tmp_path):
         "membership": "static", "probe-interval": "2s", "probe-timeout": "100ms",
         "probe-sample": "2", "join": "yes", "remove-dead-after": "6h",
         "sync-interval": "5s", "no-anti-entropy": "true", "accept-old-journals": "true",
-        "journal-history": "1h",
         "rebalance-rate": "8MiB", "rebalance-sources": "2", "no-rebalance": "true",
         "no-hints": "true", "hint-ttl": "1h", "tombstone-ttl": "2h", "hint-count-max": "5",
         "hint-bytes-max": "1MiB", "tombstone-bytes-max": "1MiB",

@@ -126,7 +126,6 @@ def test_a_shared_line_has_the_evidence_of_each_node_and_says_where_it_applies()
         story_body(suspecting("n4", accused)),
         story_body(suspecting("n5", None)),
     ]
-    del bodies[-1]["evidence"]  # as from release 0.10.0
     episodes = [each for body in bodies for each in story_episodes(body)]
     (line,) = gather(episodes, VOCABULARY, 10).episodes
     assert line.nodes == ["n1", "n2", "n4", "n5"]

@@ -93,7 +93,7 @@ async def _status(shell: Shell, arguments: argparse.Namespace) -> int:
     holder = holder_of_ordered(answers)
     ordered = None
     if holder:
-        (ordered,) = await ask_all(shell, [holder], "databases", check=True)
+        (ordered,) = await ask_all(shell, [holder], "databases")
     databases = ordered.body["databases"] if ordered and ordered.body else []
     if shell.output.as_json:
         report = {"nodes": [answer.body or _silent_node_json(answer) for answer in answers]}

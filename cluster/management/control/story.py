@@ -1,7 +1,6 @@
 """The control topic `story`: the decisions that one node remembers."""
 
 from collections.abc import Mapping
-from itertools import repeat
 from typing import Any, Final
 
 import attrs
@@ -35,5 +34,5 @@ def story_body(trace: TraceLog) -> dict[str, Any]:
 
 def story_episodes(body: Mapping[str, Any]) -> list[Episode]:
     """Return the episodes of such an answer, on the wall clock."""
-    pairs = zip(body["episodes"], body.get("evidence", repeat(())), strict=False)
+    pairs = zip(body["episodes"], body["evidence"], strict=True)
     return [Episode(**x, evidence=[*why]).shifted(body["anchor_s"]) for x, why in pairs]

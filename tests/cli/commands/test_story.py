@@ -56,6 +56,8 @@ async def run(*answers, flags=""):
     world = three_nodes()
     world.environment = {"HYPERCACHE_TARGET": "n1:1"}
     for topics, answer in zip(world.nodes.values(), answers, strict=True):
+        if isinstance(answer, dict):
+            answer["evidence"] = [[] for _ in answer["episodes"]]
         topics["story"] = answer
     return await world.run("story", *(f"--json {flags}".split() if flags else ()))
 
