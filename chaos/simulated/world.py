@@ -169,6 +169,7 @@ class SimulatedWorld(World):
         self._redis_ports: Final = [kind for kind in PortKind if options.get(kind) is not None]
         self.has_redis = PortKind.ALL in self._redis_ports
         self.begins_readonly = options.get("read_consistency") == Level.ONE
+        self.cache_databases = options.get("resp_evict", ())
         self.sync_interval_s = options.get("sync_interval_s", self.sync_interval_s)
         self._fsync_interval_s: Final = options.get("fsync_interval_s", DEFAULTS.fsync_interval_s)
         self._replicas: Final = options.get("replication_factor", DEFAULTS.replication_factor)
