@@ -170,6 +170,11 @@ class Cache(BaseCache):
         """
         if nx:
             return self.add(key, value, timeout, version)
+        return self._set(key, value, timeout, version)
+
+    def _set(
+        self, key: Any, value: Any, timeout: Any, version: int | None, evictable: bool | None = None
+    ) -> bool | None:
         made, ttl = self._made_key(key, version), self._ttl(timeout)
         stored = self._objects.stored(value)
         end_fresh_reads(made)
@@ -177,7 +182,7 @@ class Cache(BaseCache):
             return self.delete(key, version)
 
         def write() -> bool:
-            self._store.set(made, stored, ttl)
+            self._store.set(made, stored, ttl, evictable=evictable)
             return True
 
         return self._call_tolerantly(write, None)
@@ -244,16 +249,18 @@ class Cache(BaseCache):
         return self._call_tolerantly(incr, None, _OUTAGE)
 
     def incr_version(self, key: Any, delta: int = 1, version: int | None = None) -> int:
-        """Move a value to another version of its key, and return that version.
+        """Move a value to another version of its key, and return that version. State stays state.
 
         Raises:
             ValueError: the key is absent.
         """
         old: int = self.version if version is None else version
-        value = self._get(self._made_key(key, old), _ABSENT, is_deciding=True)
+        made = self._made_key(key, old)
+        value = self._get(made, _ABSENT, is_deciding=True)
         if value is _ABSENT:
             raise ValueError("the key is not there")
-        self.set(key, value, version=old + delta)
+        is_state = self._call_tolerantly(lambda: self._store.holds_state(made), instead=False)
+        self._set(key, value, DEFAULT_TIMEOUT, old + delta, evictable=False if is_state else None)
         self.delete(key, version=old)
         return old + delta
 

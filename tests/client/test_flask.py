@@ -100,6 +100,26 @@ def test_a_counter_expires_only_if_it_was_stored_with_a_timeout(backend):
 
 
 @pytest.mark.slow
+def test_only_add_and_counters_are_state(backend):
+    framework = pytest.importorskip("flask")
+    app = framework.Flask("shop")
+    cache = backend("shop_", app)
+    app.config.update(SESSION_TYPE="cachelib", SESSION_CACHELIB=cache)
+    pytest.importorskip("flask_session").Session(app)
+    (extension,) = app.extensions["cache"]
+    price = extension.memoize(600)(lambda item: len(item))  # noqa: PLW0108 - it needs a signature
+    page = extension.cached(600)(lambda: str(price("tea") + price("milk")))
+    app.before_request(lambda: framework.session.update(user="ada"))
+    app.add_url_rule("/", "page", page)
+    assert app.test_client().get("/").text == "7"
+    assert cache.add("webhook", {"body": "long" * 1000})
+    cache.inc("orders")
+    keys = list(cache._client.keys("shop_"))
+    assert len(keys) == 7, "also a session, a page, two results and their version"
+    assert set(filter(cache._store.holds_state, keys)) == {"shop_webhook", "shop_orders"}
+
+
+@pytest.mark.slow
 def test_an_application_with_a_serializer_loads_no_pickle(backend):
     app, pickling = pytest.importorskip("flask").Flask("shop"), backend("json:")
     app.config["CACHE_SERIALIZER"] = pytest.importorskip("cachelib.serializers").JSONSerializer

@@ -6,11 +6,16 @@ After them come tests of the additional features of this backend.
 import asyncio
 import enum
 import pickle
+import sys
 from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
+from unittest import mock
 
 import pytest
+from asgiref.sync import async_to_sync
 from cache.tests import BaseCacheTests, caches_setting_for_tests, redis_excluded_caches
 from django.conf import settings
+from django.contrib.sessions.backends import cached_db
 from django.contrib.sessions.backends.cache import SessionStore
 from django.core.cache import cache, caches
 from django.core.exceptions import ImproperlyConfigured
@@ -161,6 +166,55 @@ class SharedNodesTests(SimpleTestCase):
         assert await cache.aget_or_set("a", 5) == 1
         await cache.adelete_many(["a", "b"])
         assert await cache.aget_or_set("a", lambda: 5) == await cache.aget("a") == 5
+
+
+class ShopSessionStore(SessionStore):
+    cache_key_prefix = "shop:"
+
+
+class TenantSessionStore(SessionStore):
+    cache_key_prefix = "tenant/7/"
+
+
+DECLARED = {"KEY_PREFIX": "purposes", "OPTIONS": SHARED["OPTIONS"] | {"session_prefix": "tenant/"}}
+
+
+@override_settings(CACHES={"default": SHARED | DECLARED}, SESSION_ENGINE="shop_engine")
+@mock.patch.dict(sys.modules, shop_engine=SimpleNamespace(SessionStore=ShopSessionStore))
+class EvictionTests(TestCase):
+    def tearDown(self):
+        cache.clear()
+
+    def is_state(self, key, version=None):
+        assert cache.has_key(key, version)
+        return cache._store.holds_state(cache._made_key(key, version))
+
+    def test_sessions_are_cache(self):
+        for engine in (SessionStore, cached_db.SessionStore, ShopSessionStore, TenantSessionStore):
+            session = engine()
+            awaited = map(async_to_sync, (session.acreate, session.asave, session.acycle_key))
+            for write in (session.create, session.save, session.cycle_key, *awaited):
+                write()
+                assert not self.is_state(session.cache_key)
+
+    def test_add_is_state_whatever_its_value_and_even_under_the_prefix_of_sessions(self):
+        for number, value in enumerate((1, "worker", {"worker": 7}, "long" * 1000)):
+            assert cache.add(key := f"shop:webhook:{number:032}", value, 86_400)
+            assert self.is_state(key)
+
+    def test_results_are_cache_and_counters_are_state_through_later_calls(self):
+        cache.set("page", 1)
+        cache.set_many({"row": 1, "counter": 1})
+        cache.get_or_set("title", 1)
+        async_to_sync(cache.aget_or_set)("text", 1)
+        cache.incr("counter")
+        for key in ("page", "row", "title", "text", "counter"):
+            cache.touch(key, None)
+            cache.set(key, 5)
+            assert self.is_state(key) == (key == "counter")
+            assert self.is_state(key, cache.incr_version(key)) == (key == "counter")
+            cache.get_or_set(key, 1)
+            assert not self.is_state(key), "the old version was deleted"
 
 
 class AwayTests(SimpleTestCase):

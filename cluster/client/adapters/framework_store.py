@@ -189,8 +189,13 @@ class FrameworkStore:
         """Read a key on which a write depends, bypassing the near cache."""
         return self.client.get_entry(key, consistency=self._deciding_level, timeout=timeout_s)
 
-    def _deciding_record(self, key: str, timeout_s: float) -> bytes | None:
-        return result_of(self._calls._read_record(key, self._deciding_level, timeout_s, "delete"))  # noqa: SLF001 - of this package
+    def holds_state(self, key: str) -> bool:
+        """Return whether a key has a value that is never evicted."""
+        record = self._deciding_record(key, self.left_s, "get")
+        return has_value(record) and is_state(record)
+
+    def _deciding_record(self, key: str, timeout_s: float, name: str = "delete") -> bytes | None:
+        return result_of(self._calls._read_record(key, self._deciding_level, timeout_s, name))  # noqa: SLF001 - of this package
 
     @property
     def _deciding_level(self) -> Consistency:
@@ -200,10 +205,12 @@ class FrameworkStore:
 
     # ---------------------------------------------------------------- writing
 
-    def set(self, key: str, stored: Any, ttl: float | None) -> None:
+    def set(
+        self, key: str, stored: Any, ttl: float | None, *, evictable: bool | None = None
+    ) -> None:
         """Store a value. If that fails, the old value is deleted."""
         with self._removing_old_if_it_fails([key]):
-            self.client.set(key, stored, ttl, timeout=self.left_s)
+            self.client.set(key, stored, ttl, timeout=self.left_s, evictable=evictable)
 
     def add(self, key: str, stored: Any, ttl: float | None, *, evictable: bool = False) -> bool:
         """Store a value if the key is absent, and return whether it was stored."""

@@ -324,7 +324,7 @@ def test_while_the_cache_is_away_the_log_shows_no_key_and_counts_what_is_repeate
 def test_a_write_that_began_before_a_failed_delete_brings_nothing_back(town, store, monkeypatch):
     store.set(KEY, "ada", 60)
 
-    def logged_out_meanwhile(*_, timeout):
+    def logged_out_meanwhile(*_, **_options):
         refuse(town)
         with pytest.raises(Unavailable):
             store.delete(KEY)
