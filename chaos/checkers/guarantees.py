@@ -3,6 +3,7 @@
 | level | what is checked |
 |---|---|
 | all | no invented value; failed never happens; applied once; no value is read after its expiry |
+| all | no eviction removes state (`state`) |
 | `ONE` | session guarantees; and what follows from the levels where ONE meets ALL |
 | `QUORUM`, `ALL` | linearizable |
 | `LINEARIZABLE` | linearizable; fencing; WATCH sees every change |
@@ -23,7 +24,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 import attrs
 
-from chaos.checkers import power_cuts, watches
+from chaos.checkers import power_cuts, state, watches
 from chaos.checkers.key_history import CLOCK_ERROR_S, KeyHistory, histories
 from chaos.checkers.levels import LINEARIZABLE_LEVEL
 from chaos.checkers.linearizable import linearizability
@@ -136,6 +137,8 @@ def _found(
     unwritten = invented.check(everything)
     yield from unwritten
     operations = [one for one in operations if not one.near_s]
+    for calls in _calls_on_evicted_keys(operations):
+        yield from state.check(calls, clock_error_s)
     simple = as_sets_and_deletes(operations)
     yield from versions.check(simple)
     registers = {one.key for one in operations if one.level == LINEARIZABLE_LEVEL}
@@ -153,3 +156,12 @@ def _found(
     yield from linearizability.check(ordinary, clock_error_s=clock_error_s)
     for history in histories(everything, clock_error_s, restarts_s):
         yield from near.check(history)
+
+
+def _calls_on_evicted_keys(operations: Sequence[Operation]) -> Iterable[list[Operation]]:
+    """Group the calls of clients by key. Other checkers excuse any miss of an evicted key."""
+    calls: dict[str, list[Operation]] = {one.key: [] for one in operations if not one.number}
+    for one in operations:
+        if one.number and one.key in calls:
+            calls[one.key].append(one)
+    return calls.values()

@@ -131,11 +131,15 @@ class Client(RecordingClient):
 
     async def set(
         self, key: str, value: str, ttl_s: float | None = None, *, level: str = "",
-        timeout_s: float = 0.0,
+        timeout_s: float = 0.0, evictable: bool | None = None,
     ) -> None:  # fmt: skip
         """Write a key. Use each value only once in a run."""
-        with self._calls(Action.SET, [key], level, timeout_s, values=[value], ttl_s=ttl_s) as call:
-            stamp = await self.cache.set(key, _stored(value), ttl_s, **call.how)
+        level = level or (ATOMIC if evictable is False else "")
+        asked = {"ttl_s": ttl_s, "evictable": evictable}
+        with self._calls(Action.SET, [key], level, timeout_s, values=[value], **asked) as call:
+            stamp = await self.cache.set(
+                key, _stored(value), ttl_s, **call.how, evictable=evictable
+            )
             self._seen[key] = (value, stamp)
             call.ok(key, stamp=str(stamp))
 
@@ -190,11 +194,15 @@ class Client(RecordingClient):
     # ------------------------------------------------------------------ one key, in one step
 
     async def add(
-        self, key: str, value: str, ttl_s: float | None = None, *, timeout_s: float = 0.0
-    ) -> bool:
+        self, key: str, value: str, ttl_s: float | None = None, *, timeout_s: float = 0.0,
+        evictable: bool | None = None,
+    ) -> bool:  # fmt: skip
         """Write a key if it is absent; return False if it exists."""
-        with self._calls(Action.ADD, [key], ATOMIC, timeout_s, values=[value], ttl_s=ttl_s) as call:
-            stamp = await self.cache.add(key, _stored(value), ttl_s, timeout=call.timeout_s)
+        asked = {"ttl_s": ttl_s, "evictable": evictable}
+        with self._calls(Action.ADD, [key], ATOMIC, timeout_s, values=[value], **asked) as call:
+            stamp = await self.cache.add(
+                key, _stored(value), ttl_s, timeout=call.timeout_s, evictable=evictable
+            )
             return self._record_conditional(call, key, value, stamp)
 
     async def replace(

@@ -88,6 +88,10 @@ class RecordingClient:
         """Return the number of the open connection, if each one is a session; else 0."""
         return 0
 
+    def _evictable(self) -> bool | None:
+        """Return `Operation.evictable` for the calls that do not give it themselves."""
+        return None
+
     def new_value(self) -> str:
         """Return a value that no other call writes."""
         self._values += 1
@@ -121,6 +125,7 @@ class RecordingClient:
             self.name, self._last_chain, recorder, action, Consistency[level], timeout_s
         )
         asked |= {"connection": self._connection(), "host": self._host}
+        asked.setdefault("evictable", self._evictable())
         written: Sequence[str | None] = values or [None] * len(keys)
         for key, value in zip(keys, written, strict=True):
             fields = {"at_s": recorder.now_s(), "level": level, "value": value, **asked}

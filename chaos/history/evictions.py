@@ -2,10 +2,10 @@
 
 Checkers treat an eviction as a delete that may have taken effect, and whose version is known
 exactly. It excuses a later read that misses the value of a lower version, but not one that misses a
-newer value. A read that still finds the older value breaks no promise. Nodes are asked once a
-second, and remember their last 10,000 evictions. What a node evicted in the last moments before a
-crash stays unknown. So before a scenario kills nodes at their memory limit, it should wait until
-they have been asked.
+newer value, nor one that misses state (`chaos.checkers.state`). A read that still finds the older
+value breaks no promise. Nodes are asked once a second, and remember their last 10,000 evictions.
+What a node evicted in the last moments before a crash stays unknown. So before a scenario kills
+nodes at their memory limit, it should wait until they have been asked.
 """
 
 from collections.abc import Iterable, Mapping, Sequence

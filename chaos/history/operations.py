@@ -88,6 +88,7 @@ class Operation:
         ttl_s: time to live in seconds that the operation gives; None: no expiry. An incr gives it
             only to an absent key.
         keep_ttl: whether a set or replace keeps the expiry of the value that it finds.
+        evictable: whether the caller declared what it writes to be cache, or state; None: neither.
         stamp: the version as text, if one was answered. Texts order as versions do.
         found: whether a successful touch or expire found the key; None: unknown.
         existed: whether a successful delete without a condition removed a value; None: unknown.
@@ -117,6 +118,7 @@ class Operation:
     amount: int = 0
     ttl_s: float | None = None
     keep_ttl: bool = False
+    evictable: bool | None = None
     stamp: str = ""
     found: bool | None = None
     existed: bool | None = None
@@ -179,6 +181,7 @@ class History:
         amount: int = 0,
         ttl_s: float | None = None,
         keep_ttl: bool = False,
+        evictable: bool | None = None,
         batch: int = 0,
         final: bool = False,
         near_s: float = 0.0,
@@ -215,6 +218,7 @@ class History:
             "amount": amount,
             "ttl_s": ttl_s,
             "keep_ttl": keep_ttl,
+            "evictable": evictable,
             "batch": batch,
             "final": final,
             "near_s": near_s,

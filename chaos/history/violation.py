@@ -21,6 +21,8 @@ NEAR_READS: Final = "near reads"
 """A value that a client serves from its own memory is no older than its lease and its session
 allow."""
 WATCHED_KEYS: Final = "watched keys"
+STATE_IS_KEPT: Final = "state is kept"
+"""No eviction removes a key that a call has written as state."""
 DURABILITY: Final = "durability"
 NO_RESURRECTION: Final = "no resurrection"
 NO_INVENTED_VALUE: Final = "no invented value"
@@ -68,7 +70,7 @@ SATURATION: Final = "saturation"
 SPARE_MEMORY: Final = "spare memory"
 """Nothing is evicted or refused for memory while all nodes are well below their limit."""
 POPULAR_KEYS: Final = "popular keys"
-"""A full cache keeps held locks and keys that are read all the time, while unread values can go."""
+"""A full cache keeps the keys that are read all the time, while unread values can go."""
 WEAKER_LEVELS: Final = "weaker levels"
 """A call at level ONE succeeds whenever the same call at QUORUM does."""
 LOCK_LINES: Final = "lock lines"
@@ -91,6 +93,7 @@ PROPERTIES: Final = (
     FAILED_NEVER_HAPPENS,
     APPLIED_ONCE,
     SPARE_MEMORY,
+    STATE_IS_KEPT,
     DURABILITY,
     NO_RESURRECTION,
     REGULAR_READS,

@@ -1,8 +1,8 @@
 """Clients write more than the nodes have memory for, and the least popular records are evicted.
 
-Only evicted keys may go missing, and counters are never evicted. Replicas stay equal, since
-an eviction is replicated like any other write. One node is cut off for a while, and the others
-continue to evict.
+Only evicted keys may go missing. Counters and added keys are never evicted, even after a plain
+write. Replicas stay equal, since an eviction is replicated like any other write. One node is cut
+off for a while, and the others continue to evict.
 """
 
 import trio
@@ -28,6 +28,9 @@ PADDING = "." * 600
 GET_SHARE = 0.5
 DELETE_SHARE = 0.1  # of the writes
 INCR_SHARE = 0.3  # of the other writes
+ADD_SHARE = 0.05  # of the rest
+ADDED = 40
+"""Only the last keys are added, so that they leave room for the others."""
 
 
 async def work(world: World, client: Client) -> None:
@@ -42,6 +45,9 @@ async def work(world: World, client: Client) -> None:
                 await client.delete(f"k{rng.randrange(KEYS)}")
             elif rng.random() < INCR_SHARE:
                 await client.incr(f"n{rng.randrange(KEYS)}")
+            elif rng.random() < ADD_SHARE:
+                key = f"k{rng.randrange(KEYS - ADDED, KEYS)}"
+                await client.add(key, client.new_value() + PADDING)
             else:
                 await client.set(f"k{rng.randrange(KEYS)}", client.new_value() + PADDING)
         except ClusterError:

@@ -251,6 +251,7 @@ class World(Application, RedisFaults, OpenLoads, Changes, Settling):
                 timeout_s,
                 readonly=readonly,
                 begins_readonly=self.begins_readonly,
+                writes_cache=0 in self.cache_databases,
             )
 
     async def _listen(self, name: str, number: int, stopping: trio.Event) -> None:

@@ -6,7 +6,7 @@ start of the run.
 """
 
 import abc
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from typing import Any, ClassVar, Final
 
@@ -152,6 +152,8 @@ class WorldBase(abc.ABC):
         """Whether nodes serve Redis clients."""
         self.begins_readonly = False
         """Whether Redis connections start in READONLY mode."""
+        self.cache_databases: Collection[int] = ()
+        """The Redis databases that `--resp-evict` declares to be caches."""
         self.sync_interval_s = SYNC_INTERVAL_S
         """The maximum interval between anti-entropy comparisons, in seconds."""
         self.clock_error_ms = 0

@@ -133,7 +133,8 @@ class Bursts(Faults):
                 await link.open(node)
             yield RedisClient(
                 name, link, self._recorder, rng, timeout_s,
-                begins_readonly=self.begins_readonly, is_plain=True,
+                begins_readonly=self.begins_readonly, writes_cache=0 in self.cache_databases,
+                is_plain=True,
             )  # fmt: skip
 
 

@@ -13,6 +13,7 @@ from cluster.core.messages.operations import AtomicKind, FailureCode
 from cluster.core.storage import record as rec
 from cluster.core.storage.claims import token_of
 from cluster.core.storage.integers import body_of_integer, count_of_body
+from cluster.core.storage.protection import Purpose
 from cluster.core.types import Level, partition_of, partition_shift
 from cluster.errors import InternalError, Timeout
 from cluster.redis.core.commands.calls import answers_in, body_of_calls
@@ -192,4 +193,5 @@ def _batch_of(
         return batch.AtomicOperation(*head, AtomicKind.COMMAND, bodies)
     conditions = [_condition_of(each, texts) for each in some]
     conditions = conditions if any(conditions) else []
-    return batch.AtomicOperation(*head, _ATOMIC_KINDS[kind], bodies, conditions, ttl_ms)
+    purpose = Purpose.STATE if kind in ("replace", "update") else Purpose.UNCHANGED
+    return batch.AtomicOperation(*head, _ATOMIC_KINDS[kind], bodies, conditions, ttl_ms, purpose)

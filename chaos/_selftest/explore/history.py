@@ -35,6 +35,7 @@ KINDS: Final = (*READS, *WRITES, *ATOMICS, *(kind for kind in VARIANTS if kind !
 """The calls that searches draw. Fills are left to scripts, since concurrent ones have no order."""
 
 _KEEPING_EXPIRY: Final = ("incr", "update", "INCR", "KEEPTTL")
+_WRITING_STATE: Final = ("incr", "add", "replace", "update", "renew", "INCR")
 
 
 class Broken(AssertionError):
@@ -55,6 +56,8 @@ class KeyState(NamedTuple):
     """When the last operation began that has found this value expired."""
     claims: frozenset["KeyOperation"] = frozenset()
     """The `claim` operations since the last write or delete."""
+    is_state: bool = False
+    """Whether a conditional or modifying call has written the key since it was last absent."""
 
 
 class ClockError(NamedTuple):
@@ -101,6 +104,8 @@ class KeyOperation:
     """For `store` and `abandon`: the operation since which the key must be unchanged."""
     token: bytes = b""
     """For `claim`: the stamp by which they name it in their condition. The judge ignores it."""
+    is_eviction: bool = False
+    """For `delete`: whether it stands for an eviction, which cannot remove state."""
 
     @property
     def action(self) -> str:
@@ -138,6 +143,8 @@ class KeyOperation:
 
     def states_after(self, state: KeyState, error: ClockError) -> Iterator[KeyState]:
         """Yield each state that it may leave; none if this state cannot explain its result."""
+        if self.is_eviction and state.is_state:
+            return
         findings: list[int | None] = []
         if state.value is not None and self._may_find_alive(state, error):
             findings.append(state.value)
@@ -156,7 +163,9 @@ class KeyOperation:
         if self.kind == "claim":
             return visible._replace(claims=visible.claims | {self})
         if self.action in READS and found is not None:
-            return self._with_new_expiry(state)._replace(claims=state.claims)
+            return self._with_new_expiry(state)._replace(
+                claims=state.claims, is_state=state.is_state
+            )
         if self.action in WRITES or self.kind == "DEL" or result:
             return self._written(value, visible)
         if not has_expired:
@@ -202,9 +211,10 @@ class KeyOperation:
         return KeyState(found.value, earliest_ms, max(found.latest_ms, own.latest_ms))
 
     def _written(self, value: int | None, found: KeyState) -> KeyState:
+        is_state = value is not None and (found.is_state or self.kind in _WRITING_STATE)
         if self.kind in _KEEPING_EXPIRY and found.value is not None:
-            return KeyState(value, found.earliest_ms, found.latest_ms)
-        return self._with_own_expiry(value)
+            return KeyState(value, found.earliest_ms, found.latest_ms, is_state=is_state)
+        return self._with_own_expiry(value)._replace(is_state=is_state)
 
     def __str__(self) -> str:
         has_result = self.outcome == "ok" and self.action not in WRITES
@@ -248,7 +258,8 @@ def has_order(operations: Sequence[KeyOperation], error: ClockError = _EXACT) ->
         looks = [(e, after) for e, after in moves if after == held and e in mere_looks]
         tried = set[object]()
         for each, after in looks[:1] or reversed(moves):
-            effect = each.kind, each.value, each.expected, each.began_ms, each.fence, after
+            call = each.kind, each.is_eviction, each.value, each.expected
+            effect = call, each.began_ms, each.fence, after
             if each.is_certain:
                 stack.append((done | bits[each], after))
             elif after != held and effect not in tried:  # of equal ones, one is enough

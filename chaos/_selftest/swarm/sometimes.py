@@ -11,7 +11,7 @@ Left out are paths that no plan can reach:
   senders do, and `tests/core/replicator/requests` plays them.
 * Evictions of keys that are checked. Evictions that a node makes just before it ends,
   or while it is unreachable, stay unknown, and no checker could tell them from a loss. So plans
-  with such keys reach no memory limit; the scenarios `memory_full` and `restarts_when_full` do.
+  that evict check only state; the scenarios `memory_full` and `restarts_when_full` check the rest.
 """
 
 from collections.abc import Iterable, Mapping

@@ -85,6 +85,7 @@ class RedisClient(RecordingClient):
         timeout_s: for each round of commands.
         readonly: whether it often asks for the replica of its node.
         begins_readonly: whether nodes treat new connections as if they had asked.
+        writes_cache: whether `--resp-evict` lists its database, which is 0.
         is_plain: whether it sends only plain commands, at once, and stays with its node.
     """
 
@@ -98,6 +99,7 @@ class RedisClient(RecordingClient):
         *,
         readonly: bool = False,
         begins_readonly: bool = False,
+        writes_cache: bool = False,
         is_plain: bool = False,
     ) -> None:
         super().__init__(name, recorder, ORDINARY, timeout_s)
@@ -108,6 +110,7 @@ class RedisClient(RecordingClient):
         self._is_watching = False
         self._asks_readonly: Final = readonly
         self._begins_readonly: Final = begins_readonly
+        self._writes_cache: Final = writes_cache
         self._is_plain: Final = is_plain
         self._mode = 0, "RESET"
         """The last of `MODES` that it has sent, and on which connection."""
@@ -117,6 +120,9 @@ class RedisClient(RecordingClient):
 
     def _connection(self) -> int:
         return self._link.count
+
+    def _evictable(self) -> bool | None:
+        return True if self._writes_cache else None
 
     async def _read_level(self, way: str) -> str:
         """Maybe change how the connection reads; returns the level of a read in this way."""

@@ -12,7 +12,6 @@ from chaos._selftest.availability import (
     weaker_levels,
 )
 from chaos._selftest.availability.lock_lines import Wait
-from chaos._selftest.availability.popular_keys import WantedKeys
 from chaos._selftest.availability.weaker_levels import LevelCall
 from chaos.history import violation
 from chaos.history.memory_samples import MemorySample
@@ -43,15 +42,12 @@ def test_spare_memory_holds_without_a_loss():
 
 
 @pytest.mark.parametrize(
-    ("lost", "unread", "keys"), [((), 100, []), (("job",), 20, ["job"]), (("job",), 19, [])]
+    ("lost", "unread", "keys"), [((), 100, []), (("cart",), 20, ["cart"]), (("cart",), 19, [])]
 )
-def test_a_wanted_key_may_go_only_if_few_unread_values_are_left(lost, unread, keys):
-    """A loss is a violation once unread values are twice as many as the ten wanted keys."""
-    wanted = [
-        WantedKeys(kind="sessions", count=6, lost=()),
-        WantedKeys(kind="locks", count=4, lost=lost),
-    ]
-    assert [each.key for each in popular_keys.check(wanted, unread, at_s=1.0)] == keys
+def test_a_popular_key_may_go_only_if_few_unread_values_are_left(lost, unread, keys):
+    """A loss is a violation once unread values are four times as many as the five popular keys."""
+    found = popular_keys.check("QUORUM", 5, lost, unread, at_s=1.0)
+    assert [each.key for each in found] == keys
 
 
 @pytest.mark.parametrize(

@@ -68,6 +68,18 @@ def test_a_lease_blocks_others_exactly_until_its_last_renewal_ends():
         assert not has_order([*renewed, at(ms, "add", not is_free, value=8)])
 
 
+@pytest.mark.parametrize(("first", "may_vanish"), [("set", True), ("add", False), ("INCR", False)])
+@pytest.mark.parametrize("then", ["set", "touch", "EXPIRE", "KEEPTTL"])
+def test_an_eviction_removes_no_state_whatever_was_written_since(first, then, may_vanish):
+    history = [
+        at(0, first, None if first == "set" else 1, value=1),
+        at(10, then, None if then in ("set", "KEEPTTL") else 1, value=8),
+        at(20, "delete", outcome="unknown", is_eviction=True),
+        at(30, "get"),
+    ]
+    assert has_order(history) is may_vanish
+
+
 @pytest.mark.parametrize(("ms", "result"), [(80, None), (120, 7)])
 def test_expiry_is_as_exact_as_the_clocks(ms, result):
     """The lease of 100 ms ends 20 ms early or late, which only the larger clock error explains."""

@@ -1,7 +1,7 @@
 """Eviction of records and registers, and watermarks. Steps decide when memory is short.
 
 To the judge, an eviction is a delete that takes effect once or never. So a value may vanish, but
-neither it nor an older one may come back. A counter or lock may not vanish.
+neither it nor an older one may come back. State may not vanish (`KeyState.is_state`).
 The setup needs a `memory_max` that is never reached.
 With `deletes=1` most moves delete values instead, so that watermarks stand for tombstones.
 """
@@ -20,7 +20,6 @@ from cluster.core.storage.clock import LOWEST_BALLOT
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.memory.watermarks import Watermarks
-from cluster.core.storage.protection import is_state
 
 
 class Evicting(WorldPart):
@@ -40,8 +39,7 @@ class Evicting(WorldPart):
     def do_evict(self, name: str) -> None:
         """Let a node evict one record of its choice."""
         if node := self.world.awake(name):
-            held = [key for key in KEYS if value_in(node.record(key))]
-            self._may_vanish(name, [key for key in held if not is_state(node.record(key))])
+            self._may_vanish(name, [key for key in KEYS if value_in(node.record(key))])
             self._memories[name].evict()
             node.settle()
 
@@ -57,9 +55,12 @@ class Evicting(WorldPart):
     def _may_vanish(self, name: str, keys: Iterable[str]) -> None:
         began = self.world.network.new_id()
         self.world.history.extend(
-            KeyOperation(name, "delete", key, "Q", began, outcome="unknown", error="(eviction)")
+            KeyOperation(
+                name, "delete", key, "Q", began, outcome="unknown", error="(eviction)",
+                is_eviction=True,
+            )
             for key in keys
-        )
+        )  # fmt: skip
 
     def move(self, rng: random.Random) -> Iterator[Step]:
         """Drop markers, or evict while some peers miss that."""

@@ -152,6 +152,7 @@ class CountLoad:
         """Ask some nodes at rest, and check all counts."""
         world = self._world
         ready = [node for node in world.up() if (await world.ask(node, "status"))["ready"]]
+        may_evict_state = world.may_evict and 0 in world.cache_databases
         for node in ready[:NODES_MAX]:
             async with world.redis_link(world.new_client()) as link:
                 try:
@@ -159,13 +160,15 @@ class CountLoad:
                     await self.count_elements(link)
                     await self.count_bits(link)
                     await self.count_keys(link)
-                    if not world.may_evict:
+                    if not may_evict_state:
                         await self._demand_elements(link)
+                    if not world.may_evict:
                         await self._compare_with_listing(link)
                 except ClusterError as error:
                     self._report(LIVENESS, link, f"counting fails at rest: {error}")
-        for counted in (*self._sketches, self._bitmap, self._field, self._keys):
-            world.found(counts.check(counted, world.doubts(), may_evict=world.may_evict))
+        for counted in (*self._sketches, self._bitmap, self._field):
+            world.found(counts.check(counted, world.doubts(), may_evict=may_evict_state))
+        world.found(counts.check(self._keys, world.doubts(), may_evict=world.may_evict))
 
     async def _demand_elements(self, link: RedisLink) -> None:
         """Add the acknowledged elements again, and report it if one of them is new.

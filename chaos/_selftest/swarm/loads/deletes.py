@@ -2,7 +2,7 @@
 
 Nodes that evict replace tombstones by watermarks, and all nodes with a limit purge them early.
 Neither may bring a value back. A node that ends takes its last evictions with it, so the usual
-checkers get written keys only with `--eviction none`. `Deletes` judges keys of its own instead:
+checkers get plain writes only with `--eviction none`. `Deletes` judges keys of its own instead:
 each is written once and deleted once.
 """
 
@@ -18,6 +18,7 @@ import attrs
 import trio
 
 from chaos._selftest.swarm.plan import Plan
+from chaos.clients.workload import ATOMIC_KINDS
 from chaos.history.violation import DURABILITY, LIVENESS, NO_RESURRECTION, Violation
 from chaos.world import World
 from cluster.client import Cache, Consistency
@@ -28,6 +29,9 @@ DELETES: Final = "deletes"
 
 LIMITS: Final = {"lfu": 70_000, "none": 200_000}
 """`--memory-max` by `--eviction`. Nodes that cannot evict get full only in the last phase."""
+
+STATE_MIX: Final = {"get": 2} | dict.fromkeys((*ATOMIC_KINDS, "touch", "expire"), 1)
+"""Calls that write only state, which no node may evict."""
 
 VALUE: Final = "." * 100
 WRITERS: Final = 2
@@ -83,7 +87,8 @@ def loads_beside_limit(*, may_evict: bool) -> list[dict[str, Any]]:
         "mix": {"get": 3, "delete": 2} | writes,
         "levels": ("QUORUM",),
     }
-    return [load, {"lock": "token", "clients": 2, "rate": 4}]
+    state = {"clients": 3, "keys": 4, "rate": 15, "mix": STATE_MIX, "levels": ("LINEARIZABLE",)}
+    return [load, state, {"lock": "token", "clients": 2, "rate": 4}]
 
 
 @attrs.frozen

@@ -40,30 +40,13 @@ async def test_a_node_misses_sessions_between_pages_that_expire(world):
 
 
 @shows(
-    {
-        bugs.reads_make_no_key_popular: violation.POPULAR_KEYS,
-        bugs.locks_of_redis_clients_are_values: violation.POPULAR_KEYS,
-        bugs.counters_are_values: violation.POPULAR_KEYS,
-    },
+    {bugs.reads_make_no_key_popular: violation.POPULAR_KEYS},
     memory_max_bytes=full_cache.LIMIT_BYTES,
     value_max_bytes=full_cache.VALUE_MAX_BYTES,
-    **REDIS,
 )
-async def test_cached_pages_fill_the_memory_beside_sessions_and_locks(world):
+async def test_cached_pages_fill_the_memory_beside_sessions(world):
     trial = full_cache.FullCache(world, random.Random(world.seed), TOMBSTONE_MAX_BYTES)
     await trial.demand_popular_keys(Consistency.QUORUM, trial.push_out_pages)
-
-
-@pytest.mark.nightly
-@shows(
-    {bugs.a_flood_of_locks_is_evicted: violation.POPULAR_KEYS},
-    memory_max_bytes=full_cache.LIMIT_BYTES,
-    value_max_bytes=full_cache.VALUE_MAX_BYTES,
-    **REDIS,
-)
-async def test_deduplication_keys_flood_the_memory_beside_sessions_and_locks(world):
-    trial = full_cache.FullCache(world, random.Random(world.seed), TOMBSTONE_MAX_BYTES)
-    await trial.demand_popular_keys(Consistency.QUORUM, trial.flood_with_locks)
 
 
 @shows(

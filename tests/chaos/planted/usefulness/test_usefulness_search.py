@@ -12,6 +12,7 @@ from chaos._selftest.swarm.trials.long_absence import ABSENCE
 from chaos._selftest.swarm.trials.spare_memory import SPARE
 from chaos.history import violation
 from tests.chaos.kit.search import search_plans
+from tests.chaos.planted import state_bugs
 from tests.chaos.planted.usefulness import usefulness_bugs as bugs
 
 
@@ -21,8 +22,8 @@ from tests.chaos.planted.usefulness import usefulness_bugs as bugs
     [
         (bugs.expiry_markers_become_watermarks_at_once, SPARE, violation.SPARE_MEMORY),
         (bugs.reads_make_no_key_popular, FULL_CACHE, violation.POPULAR_KEYS),
-        (bugs.locks_of_redis_clients_are_values, FULL_CACHE, violation.POPULAR_KEYS),
-        (bugs.counters_are_values, FULL_CACHE, violation.POPULAR_KEYS),
+        (state_bugs.a_plain_write_turns_state_into_cache, FULL_CACHE, violation.STATE_IS_KEPT),
+        (state_bugs.redis_commands_write_cache, FULL_CACHE, violation.STATE_IS_KEPT),
         (bugs.stale_reads_ask_all_owners, FULL_CACHE, violation.WEAKER_LEVELS),
         (bugs.the_first_waiter_sleeps_long, LOCK_LINE, violation.LOCK_LINES),
         (bugs.purges_wait_for_an_absent_owner, ABSENCE, violation.LONG_ABSENCE),

@@ -1,14 +1,12 @@
 """Planted bugs that keep every answer right, and make the cluster less useful."""
 
-from contextlib import contextmanager
 from unittest.mock import patch
 
 from cluster.client.machine.operation import BatchOperation
 from cluster.client.methods import lock_line
-from cluster.core.replicator.eviction import spared
 from cluster.core.replicator.eviction.registers import RegisterEvictions
-from cluster.core.replicator.paxos import atomic, protected_room
 from cluster.core.ring_automation.absence import AbsenceWatch
+from cluster.core.storage import protection
 from cluster.core.storage import record as rec
 from cluster.core.storage import table as record_table
 from cluster.core.storage.clock import is_ballot
@@ -16,7 +14,6 @@ from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.memory.popularity import Popularity
 from cluster.core.types import Level
-from cluster.redis.core import register_steps
 
 
 def expiry_markers_become_watermarks_at_once():
@@ -46,37 +43,10 @@ def reads_make_no_key_popular():
     return patch.object(Popularity, "of", lambda *_: 0)
 
 
-def locks_of_redis_clients_are_values():
-    """`SET NX` does not note that it takes a lock."""
-    return patch.object(register_steps, "takes_lock", lambda *_: False)
-
-
-@contextmanager
-def counters_are_values():
-    """An increment does not protect its key, and numbers are not spared, as in 0.9.0."""
-    marked = atomic._marked
-
-    def unless_increment(step, held, after, wall_ms):
-        if step.act is atomic.Act.INCREMENT:
-            return atomic.protection.marked(after, atomic.Purpose.CACHED)
-        return marked(step, held, after, wall_ms)
-
-    with (
-        patch.object(atomic, "_marked", unless_increment),
-        patch.object(spared, "is_number", lambda _: False),
-    ):
-        yield
-
-
-@contextmanager
-def a_flood_of_locks_is_evicted():
-    """Locks are evicted rather than refused, as in 0.9.0."""
-    with (
-        patch.object(spared, "must_keep", lambda *_: False),
-        patch.object(protected_room, "must_keep", lambda *_: False),
-        patch.object(record_table, "must_keep", lambda *_: False),
-    ):
-        yield
+def cache_databases_are_not_evicted():
+    """`--resp-evict` has no effect."""
+    must_keep = protection.must_keep
+    return patch.object(record_table, "must_keep", lambda _, *stored: must_keep((), *stored))
 
 
 def popular_values_make_room_for_blocked_registers():
