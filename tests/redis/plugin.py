@@ -25,13 +25,16 @@ OTHERS = {
     "test_slowlog": "sets the threshold by CONFIG SET",
 }
 """Tests of features that a cache does not need: the beginning of their names, and the reason."""
-OF_REDIS_8 = ("test_hgetdel", "test_hgetex", "test_hsetex")
+OF_LATER_VERSIONS = (
+    *("test_hgetdel", "test_hgetex", "test_hsetex"),
+    *("test_hscan_novalues", "test_hscan_iter_novalues"),
+)
 """Nodes have these commands, although they report an earlier version."""
 
 
 def pytest_collection_modifyitems(items):
     for item in items:
-        if item.name.startswith(OF_REDIS_8):
+        if item.name.startswith(OF_LATER_VERSIONS):
             item.own_markers[:] = [each for each in item.own_markers if each.name != "skipif"]
         for name, why in OTHERS.items():
             if item.name.startswith(name):
