@@ -423,8 +423,9 @@ FULL_OPTIONS = {
     "value_max_bytes": 16 << 10,
     "tombstone_max_bytes": 64 << 10,
 }
-NEVER_EVICTED = {full.PROTECTED}
-"""The purposes in a full cache that today's nodes protect from eviction."""
+PURPOSES = {key: each.purpose for key, each in (full.CALLS | full.COMMANDS).items()}
+STATE = {key for key, purpose in PURPOSES.items() if purpose != full.CACHED}
+STATE |= {"HSET long"}  # unlike a long string, it cannot be a loaded value
 READS = {str: ["GET"], dict: ["HGETALL"], set: ["SMEMBERS"], list: ["LRANGE", 0, -1]}
 
 
@@ -458,14 +459,9 @@ async def assert_full_cache(cluster, sample, omitted=frozenset()):
         assert await ask_each(sessions, "GET") == sessions
 
 
-async def protected_keys(cluster):
-    keys = [*full.CALLS, *full.COMMANDS]
-    marks = await bodies(cluster, *map(str.encode, keys), part=is_protected)
-    return {key for key, mark in zip(keys, marks, strict=True) if mark}
-
-
-def keys_with(purposes):
-    return {key for key, each in (full.CALLS | full.COMMANDS).items() if each.purpose in purposes}
+async def state_in(cluster):
+    marks = await bodies(cluster, *map(str.encode, PURPOSES), part=is_state)
+    return {key for key, mark in zip(PURPOSES, marks, strict=True) if mark}
 
 
 @since(0, 11, archives=FULL)
@@ -473,17 +469,50 @@ def keys_with(purposes):
 async def test_a_full_cache_opens_whole(sample):
     async with restarted(sample, NODES) as cluster:  # a limit might evict more pages
         await assert_full_cache(cluster, sample)
-        assert await protected_keys(cluster) == keys_with(NEVER_EVICTED)
+        assert await state_in(cluster) == STATE
         assert quarantined(cluster) == []
+
+
+async def write_pages(cluster):
+    """Write more pages than the sample has room for, and return the keys that are left."""
+    async with cluster.client() as cache:
+        for keys in batched([*full.PAGES][:600], 50, strict=True):
+            await cache.set_many({f"new {key}": full.PAGES[key] for key in keys}, ttl=DAY_S)
+    return await keys_in(cluster)
+
+
+async def create_sessions(cluster, sample):
+    """Create sessions until one is refused. Return that answer, and the evicted sessions."""
+    stored, refusal = {*sample.facts["expiries"][1]}, None
+    async with cluster.redis_link("redis", tuple) as link:
+        await link.open("n1")
+        await link.ask([["SELECT", full.SESSIONS_DATABASE]], PATIENCE_S)
+        for keys in batched([f"new {number}" for number in range(200)], 20, strict=True):
+            answers = await link.ask([["SET", key, "s" * 2000, "NX"] for key in keys], PATIENCE_S)
+            if refusal := next((each for each in answers if each != "OK"), None):
+                break
+        (keys,) = await link.ask([["KEYS", "*"]], PATIENCE_S)
+    return refusal, stored - {*keys}
 
 
 @since(0, 11, archives=FULL)
 @virtual()
-async def test_a_full_cache_accepts_writes_and_keeps_what_is_protected(sample):
-    async with restarted(sample, NODES, **FULL_OPTIONS) as cluster, cluster.client() as cache:
-        for keys in batched([*full.PAGES][:600], 50, strict=True):
-            await cache.set_many({f"new {key}": full.PAGES[key] for key in keys}, ttl=DAY_S)
-        assert await keys_in(cluster) >= {*keys_with(NEVER_EVICTED), full.LOCK}
+async def test_a_full_cache_keeps_its_state_and_names_the_database_to_declare(sample):
+    async with restarted(sample, NODES, **FULL_OPTIONS) as cluster:
+        refusal, evicted = await create_sessions(cluster, sample)
+        assert re.search("OOM .* --resp-evict 1;", str(refusal))
+        assert evicted == set()
+        assert await write_pages(cluster) >= {*STATE, full.LOCK}
+
+
+@since(0, 11, archives=FULL)
+@virtual()
+async def test_declaring_a_database_frees_the_sessions_of_a_full_cache(sample):
+    declared = (full.SESSIONS_DATABASE,)
+    async with restarted(sample, NODES, **FULL_OPTIONS, resp_evict=declared) as cluster:
+        refusal, evicted = await create_sessions(cluster, sample)
+        assert (refusal, bool(evicted)) == (None, True)
+        assert await write_pages(cluster) >= {*STATE, full.LOCK}
 
 
 @since(0, 11, archives=FULL)
@@ -497,7 +526,9 @@ async def test_exports_of_a_full_cache_fit_a_node_with_the_same_options(sample, 
         ran = await run(cluster, "import", sample.folder / name)
         assert (ran.code, ran.err) == (0, "")
         await assert_full_cache(cluster, sample, omitted={full.LOCK})
-        assert await protected_keys(cluster) == keys_with(NEVER_EVICTED)
+        # JSON Lines of release 0.11.0 do not tell undeclared values from cached ones.
+        protected = {key for key in STATE if PURPOSES[key] == full.PROTECTED}
+        assert await state_in(cluster) == (STATE if name == "export.hc" else protected)
 
 
 @pytest.mark.process
