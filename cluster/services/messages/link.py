@@ -9,7 +9,6 @@ from actors import Ref, Request
 from cluster.core.ring.cluster_ids import ClusterIds, Introduction
 from cluster.net.dial_causes import DialCause
 from cluster.wire.client_messages import FrameHeader
-from cluster.wire.handshake import RELEASE
 from cluster.wire.messages import ToPeer
 
 
@@ -38,7 +37,6 @@ class LinkUp:
     boot: int
     cluster_ids: ClusterIds = ()
     runs_detector: bool = False
-    release: tuple[int, ...] = RELEASE
 
 
 @attrs.frozen

@@ -12,19 +12,17 @@ from cluster.core.messages.ordered import OrderedPart
 from cluster.net.dial_causes import DialCause
 from cluster.services.messages.link import Outgoing
 from cluster.wire.client_messages import FrameHeader
-from cluster.wire.handshake import RELEASE
 
 STATE_ALIVE: Final = "alive"
 
 
 @attrs.frozen
 class PeerUp:
-    """A peer is reachable through `link`, and is running the given boot and release."""
+    """A peer is reachable through `link`, and is running the given boot."""
 
     node_id: str
     boot: int
     link: Ref[Outgoing]
-    release: tuple[int, ...] = RELEASE
 
 
 @attrs.frozen

@@ -417,7 +417,7 @@ class Link(Behaviour[LinkMessage]):
             self._tell_dropped,
             peer=welcome.node_id,
         )
-        details = tuple(welcome.roots), welcome.runs_detector, tuple(welcome.release)
+        details = tuple(welcome.roots), welcome.runs_detector
         self._tell_peers(LinkUp(self._address, ctx.ref, welcome.node_id, welcome.boot, *details))
 
     def _codec_for(self, peer: Welcome) -> Codec:
