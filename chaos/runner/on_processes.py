@@ -24,7 +24,8 @@ from chaos.processes.world import TRACE_SUFFIX, ProcessWorld
 from chaos.runner.command import on_interrupt
 from chaos.runner.files import keep
 from chaos.runner.node_options import by_field
-from chaos.runner.scenario import INTERRUPTED, Scenario, ScenarioStage, awaited, judged
+from chaos.runner.scenario import INTERRUPTED, Scenario, ScenarioStage, judged
+from chaos.runner.unawaited import awaited
 from chaos.simulated.watch import Stuck
 from chaos.simulated.world import checked_options, with_unit
 from cluster.config import Config

@@ -11,16 +11,12 @@ import importlib.util
 import inspect
 import json
 import math
-import os
 import re
 import shlex
 import sys
-import sysconfig
 import threading
 import traceback
-import warnings
-from collections.abc import Awaitable, Callable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 from typing import Any, Final
 
@@ -39,6 +35,7 @@ from chaos.runner.flows import flows_of
 from chaos.runner.misspelt import misspelt_settings
 from chaos.runner.node_options import by_field
 from chaos.runner.program import program
+from chaos.runner.unawaited import NeverAwaited, awaited
 from chaos.simulated.cluster import SimulatedCluster
 from chaos.simulated.watch import Stuck, counters_of, replicator_counters
 from chaos.simulated.workers.patches import current_process
@@ -60,9 +57,6 @@ LOG_LINES_KEPT: Final = 20_000
 TRACEBACKS_MAX: Final = 5
 NOT_TRIO: Final = re.compile("no running event loop|no current event loop|unrecognized yield")
 """Matches the errors that asyncio code raises when it runs on trio."""
-REDIS_CLIENT: Final = re.compile(r"-packages.(redis|valkey)\W")
-"""Matches the files of clients whose plain methods return coroutines."""
-ORIGIN_DEPTH: Final = 4
 INTERRUPTED: Final = "the scenario did not run to its end"
 TRANSPORT_IGNORED: Final = "the simulation ignores the option transport; use --processes to test it"
 
@@ -207,66 +201,6 @@ def run_simulated(
     return run
 
 
-class NeverAwaited(ScenarioError):
-    """The scenario called an async function without `await`; the message has file and line."""
-
-
-@contextmanager
-def awaited(
-    path: str, *, tracks_origins: bool = True, was_interrupted: Callable[[], bool] = lambda: True
-) -> Iterator[None]:
-    """Raise if a scenario forgets an `await` within the block.
-
-    The other files of its project count too, unless `was_interrupted()`: an error or a crash can
-    keep correct code from reaching its `await`.
-
-    Without `tracks_origins` it also blames the scenario for the coroutines of libraries. The caller
-    must then repeat the run with tracking.
-
-    Raises:
-        NeverAwaited: an `await` is missing. This takes precedence over any other error, since the
-            missing `await` probably caused that error.
-    """
-    file = Path(path).resolve() if path else None
-    depth = sys.get_coroutine_origin_tracking_depth()
-    failure: Exception | None = None
-    with warnings.catch_warnings(record=True) as caught:
-        warnings.filterwarnings("always", message=r"(?s)coroutine .* was never awaited")
-        if file is not None and tracks_origins:  # origin tracking slows every coroutine
-            sys.set_coroutine_origin_tracking_depth(ORIGIN_DEPTH)
-        try:
-            yield
-        except Exception as error:  # noqa: BLE001 - raised below, or chained to NeverAwaited
-            failure = error
-        finally:
-            sys.set_coroutine_origin_tracking_depth(depth)
-    forgotten: list[tuple[int, str]] = []
-    for each in caught:
-        # Only the warning about a coroutine has an origin: the file and line that created it.
-        origin = getattr(each.source, "cr_origin", None) or ()
-        callers = (frame for frame in origin if not REDIS_CLIENT.search(frame[0]))
-        name, line, _ = next(callers, ("", 0, ""))
-        is_suspect = not tracks_origins and inspect.iscoroutine(each.source)
-        is_own = name and _is_of_project(name) and failure is None and not was_interrupted()
-        if is_suspect or is_own or (file is not None and Path(name).resolve() == file):
-            call = getattr(each.source, "__name__", "")
-            text = f"{name}:{line}: {call}(...) was never awaited: `await` is missing"
-            forgotten.append((line, text))
-        else:
-            warnings.warn_explicit(each.message, each.category, each.filename, each.lineno)
-    if forgotten:
-        raise NeverAwaited("\n".join(text for _, text in sorted(set(forgotten)))) from failure
-    if failure is not None:
-        raise failure
-
-
-def _is_of_project(file: str) -> bool:
-    ours = [
-        str(Path(__file__).parents[2] / name) + os.sep for name in ("actors", "chaos", "cluster")
-    ]
-    return "-packages" not in file and not file.startswith((sysconfig.get_path("stdlib"), *ours))
-
-
 class ScenarioStage:
     """The state and result of one run, in the simulation or on real processes."""
 
@@ -376,21 +310,29 @@ class _SimulatedStage(ScenarioStage):
             with awaited(
                 self._scenario.path,
                 tracks_origins=tracks_origins,
-                was_interrupted=self._was_interrupted,
-            ):
-                run_virtual(self._run, seed=self._seed, horizon_s=horizon_s)
+                had_fault=self._had_fault,
+                is_in_scenario=self._is_in_scenario,
+            ) as note_unstarted:
+                try:
+                    run_virtual(self._run, seed=self._seed, horizon_s=horizon_s)
+                finally:
+                    if self.world is not None:
+                        self.world.supervisor.simulation.on_unstarted = note_unstarted
+                        self.world.supervisor.patches.close()
         except BaseException as error:  # noqa: BLE001 - see `judged`
             return self._record_failure(_unwrapped(error))
         finally:
             if handler is not None:
                 logger.remove(handler)
-            if self.world is not None:
-                self.world.supervisor.patches.close()
         return None
 
-    def _was_interrupted(self) -> bool:
-        events = self.world.events if self.world else []
-        return any(each.kind != "phase" and not each.text.startswith("pause") for each in events)
+    def _is_in_scenario(self) -> bool:
+        """Whether the caller runs in the scenario's own task."""
+        stack = traceback.walk_stack(inspect.currentframe())
+        return any(frame.f_code is _SimulatedStage._play.__code__ for frame, _ in stack)
+
+    def _had_fault(self) -> bool:
+        return self.world is not None and any(each.kind != "phase" for each in self.world.events)
 
     def _record_failure(self, error: BaseException) -> BaseException:
         if isinstance(error, Deadlock | HorizonPassed | Spinning | Stuck | WorkerHung):

@@ -42,7 +42,6 @@ class Observer:
         self._faults: Final = faults
         self._workers_run: Final = set[str]()
         self._alive_together: Final = set[frozenset[str]]()
-        self._origin_depth: Final = sys.get_coroutine_origin_tracking_depth()
         self._tracer: Final = ErrorTracer(world.supervisor.patches)
         self._mistakes: Final = Counter[Mistake]()
         self._unsent_calls = 0
@@ -61,7 +60,6 @@ class Observer:
         self._workers_run.add(process.name)
         workers = self._world.supervisor.workers.values()
         self._alive_together.add(frozenset(each.name for each in workers if each.process.is_alive))
-        sys.set_coroutine_origin_tracking_depth(self._origin_depth)  # each thread has its own
         run(thread)
 
     def _create_error(

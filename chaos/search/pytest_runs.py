@@ -28,7 +28,8 @@ from actors.testing import Deadlock, HorizonPassed, postponed_signals
 from chaos.checkers.phrases import counted
 from chaos.errors import ScenarioError
 from chaos.history.result import Verdict
-from chaos.runner.scenario import NeverAwaited, Scenario
+from chaos.runner.scenario import Scenario
+from chaos.runner.unawaited import NeverAwaited
 from chaos.search.doubts import checked_intended, doubts_of_search, objection
 from chaos.search.findings import LEFTOVER, SearchFinding, first_notice, is_repeatable, shrink
 from chaos.search.fixture_cache import FixtureCache

@@ -16,6 +16,7 @@ import traceback
 import weakref
 from collections.abc import Callable
 from functools import partial
+from inspect import CORO_CREATED, getcoroutinestate
 from itertools import compress
 from multiprocessing import util
 from types import AsyncGeneratorType, CoroutineType, FrameType, FunctionType, GeneratorType
@@ -158,6 +159,8 @@ class Leftovers:
                 self._note("start")
             for each in _with_cleanup(gc.get_objects(0 if is_young else None)):
                 if id(each) not in self._older and (is_young or id(each) in self._new):
+                    if _is_unstarted(each):
+                        self._simulation.on_unstarted(each)
                     _mark_finalized(each)
             self._older.clear()
 
@@ -178,7 +181,11 @@ def _has_del(kind: type) -> bool:
 
 def _is_suspended(generator: object) -> bool:
     frame: FrameType | None = getattr(generator, _FRAMES[type(generator)])
-    return frame is not None and is_users(frame)
+    return frame is not None and (is_users(frame) or _is_unstarted(generator))
+
+
+def _is_unstarted(value: object) -> bool:
+    return type(value) is CoroutineType and getcoroutinestate(value) == CORO_CREATED
 
 
 def _mark_finalized(target: object) -> None:

@@ -69,6 +69,7 @@ PRIVATE_NAMES: Final = (
     Names("threading:Thread", "_daemonic _target"),
     Names("uuid", "_last_timestamp _last_timestamp_v6 _last_timestamp_v7"),
     Names("uuid", "_generate_time_safe _node"),
+    Names("warnings", "_warn_unawaited_coroutine"),
     Names("trio.lowlevel:Task", "_cancel_status"),
     Names("trio._core._run", "unrolled_run"),
     Names("trio._core._run:CancelStatus", "effective_deadline"),

@@ -82,6 +82,7 @@ class Simulation(OutsideRules):
         pauses: the number of worker pauses in progress.
         on_point: may inject a fault at a point, and returns whether it did.
         start_delay_s: varies the order in which workers start.
+        on_unstarted: is called with each coroutine that outlives the run without having started.
         near_memories: the shared near caches, as if all workers were on one host.
         read_s: the virtual time that the latest read of a worker's clock has returned.
         after_run: closed when the event loop has ended, while the patches still apply.
@@ -98,6 +99,7 @@ class Simulation(OutsideRules):
     pauses: int = 0
     on_point: Callable[[str, Point], bool] | None = None
     start_delay_s: Callable[[str], float] | None = None
+    on_unstarted: Callable[[Any], object] = lambda _: None
     near_memories: dict[Hashable, PlainMemory] = attrs.field(factory=dict)
     read_s: float = -math.inf
     after_run: ExitStack = attrs.field(factory=ExitStack)

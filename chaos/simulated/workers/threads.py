@@ -106,9 +106,10 @@ class WorkerThread(threading.Thread):
     def launch(self, start: Callable[..., None] = start) -> None:
         """Start the real thread, which waits for `serve`."""
         real, is_daemon = self.real, self.real.daemon
-        own_run = vars(real).get("run")
+        own_run, origin_depth = vars(real).get("run"), sys.get_coroutine_origin_tracking_depth()
 
         def enter() -> None:
+            sys.set_coroutine_origin_tracking_depth(origin_depth)  # each thread has its own
             reply = _get(self._replies)
             vars(real).pop("run")
             vars(real).update({"run": own_run} if own_run else {})
