@@ -106,11 +106,17 @@ def _of_data(situation: Situation, rows: Sequence[Mapping[str, Any]]) -> Iterato
     for node in [each for each in situation.nodes if each.status["loss"]]:  # until acknowledged
         for database, at_s in node.by_label("ordered_loss_timestamp_seconds", "database").items():
             if (age_s := node.status["wall_ms"] / 1000 - at_s) < DAY_S:
+                remedy = "repeat the missing writes if you can"
+                if (node.status.get("disk") or {}).get("set_aside_bytes"):
+                    remedy = (
+                        f"recover them from the --data-dir of {node.id} with hypercache restore "
+                        "(docs/operating/backups.md#restoring-records-that-were-set-aside)"
+                    )
                 yield _Problem(
                     f"Ordered database {database_label(int(database))} may have lost commits",
-                    f"{node.id} took over {age_text(age_s)} ago, when no in-sync owner had rows",
-                    "repeat the writes made just before then if you can, run hypercache "
-                    "acknowledge-loss, and restart nodes one at a time with hypercache drain",
+                    f"{node.id} found {age_text(age_s)} ago that a leader may lack earlier commits",
+                    f"{remedy}, run hypercache acknowledge-loss, and restart nodes one at a time "
+                    "with hypercache drain",
                     is_warning=True,
                 )
 

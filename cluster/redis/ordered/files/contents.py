@@ -32,7 +32,7 @@ class FrameKind(IntEnum):
     """The image is complete. This frame repeats the head, in case that is damaged."""
     CHUNK = 5
     SEAL = 6
-    """It has no content, and only records that the frames before it were synced."""
+    """Records that the frames before it were synced. It may name the last entry as committed."""
 
 
 SEAL: Final = bytes([FrameKind.SEAL])
@@ -93,6 +93,11 @@ def packed_chunk(kind: FrameKind, entry: LogEntry, number: int) -> bytes:
     numbers = *entry.previous, entry.position.term, entry.committed, number, len(chunks)
     content: bytes = _KINDS[kind] + _pack((*numbers, chunks[number] if chunks else b""))
     return content
+
+
+def committed_seal(position: Position) -> bytes:
+    """Return the content of a seal which says that an entry is committed."""
+    return SEAL + bytes(_pack(position))
 
 
 def image_contents(image: Image, head: LogHead, frame_bytes: int) -> Iterator[bytes]:

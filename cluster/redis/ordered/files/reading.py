@@ -23,7 +23,14 @@ from cluster.redis.core.ordered.log.entries import Image, LogEntry, Position
 from cluster.redis.core.ordered.log.stored import StoredLog
 from cluster.redis.core.ordered.packing import UnpackError
 from cluster.redis.core.ordered.table import RowTable
-from cluster.redis.ordered.files.contents import EntryReader, FrameKind, LogHead, head_of, leaves_of
+from cluster.redis.ordered.files.contents import (
+    EntryReader,
+    FrameKind,
+    LogHead,
+    committed_seal,
+    head_of,
+    leaves_of,
+)
 
 FRAMES_AT_ONCE: Final = 64
 """Frames that are read before other tasks run."""
@@ -155,6 +162,8 @@ async def _replay(read: ReadLog) -> None:
                 entry = reader.add(content) if content[0] == FrameKind.CHUNK else None
                 if entry is not None and not log.accept(entry):
                     raise UnpackError("an entry does not follow the log")  # noqa: TRY301
+                if content[0] == FrameKind.SEAL and content == committed_seal(log.last):
+                    log.committed = log.last.index
                 if not count % FRAMES_AT_ONCE:
                     await apply_committed(log)
         await apply_committed(log)

@@ -49,7 +49,7 @@ class LogSeries:
         self.failure: OSError | None = None
         self._quarantined_bytes = 0
         self._unrelated: set[int] = set()
-        """Replaced segments of another origin. They may be the only copy, so they are kept."""
+        """Segments with commits that their replacement lacks. They are quarantined, not deleted."""
         self._unproven_from: int | None = None
         """See `Upkeep`."""
 
@@ -111,6 +111,10 @@ class LogSeries:
         if origin != self.origin:
             self._unrelated.update(self.chain)
         self.chain, self.origin = [self.writing], origin
+
+    def keep_all(self) -> None:
+        """Let the present segments be quarantined once they no longer count."""
+        self._unrelated.update(self.sizes)
 
     async def check(self) -> None:
         """Raise if a segment that counts has been deleted or truncated."""

@@ -32,6 +32,7 @@ from cluster.redis.ordered.files.contents import (
     SEAL,
     FrameKind,
     LogHead,
+    committed_seal,
     image_contents,
     packed_chunk,
 )
@@ -50,6 +51,8 @@ PAUSE_S: Final = 0.005
 """Pause between two portions of a compaction, which limits it to 50 MB/s."""
 CHECK_S: Final = 3.0
 """How often the last write is sealed, and the files are checked to be still there."""
+IDLE_S: Final = 0.25
+"""A committed entry is sealed sooner, once no other has followed it for this long."""
 FINISH_S: Final = 2.0
 """How long a stopping node waits for its logs. Commits have been saved before their answers."""
 
@@ -145,7 +148,9 @@ class LogWriter:
         """Of a task beside `_write`, which has yet to handle it."""
         self._failures = 0
         self._is_started = self._is_idle = self._is_deleted = self._is_seal_due = False
-        self._is_sealed = True
+        self._awaits_idle = False
+        self._last_seal = b""
+        """Empty if something else was written after it."""
         self._image_due_at = 0.0
         self._runner: Final = StepRunner(ctx, self._write(), self._on_idle, lambda: None)
         if self._leads_up:  # the first entries may arrive before the caller has made an image
@@ -187,6 +192,11 @@ class LogWriter:
         self._abandon()
         self._is_deleted = True
         self._start()
+
+    def set_aside(self) -> None:
+        """See `LogDisk`."""
+        self._series.keep_all()
+        self.delete()
 
     async def finish(self) -> None:
         """Check the files, and wait until the queued entries are saved and sealed."""
@@ -251,8 +261,16 @@ class LogWriter:
             await trio.sleep(CHECK_S)
             await self._check()
 
+    async def _seal_when_idle(self) -> None:
+        log, last = self._series.log, None
+        while last != log.last or log.committed < log.last.index:
+            last = log.last
+            await trio.sleep(IDLE_S)
+        self._awaits_idle, self._is_seal_due = False, self._last_seal != self._seal()
+        self._wake()
+
     async def _check(self) -> None:
-        self._is_seal_due = not self._is_sealed
+        self._is_seal_due = self._last_seal != self._seal()
         if (generation := self._current) and self._is_idle and generation.contents is None:
             self._compact_if_large(generation)  # a follower applies a delete after saving it
         await self._beside_writes(self._series.check if self._leads_up else None)
@@ -345,8 +363,13 @@ class LogWriter:
                 )
         if self._is_seal_due:
             self._is_seal_due = False
-            return contents or [SEAL]
+            return contents or [self._seal()]
         return contents
+
+    def _seal(self) -> bytes:
+        """Return a seal. Nothing else tells a restarted node that its last entry is committed."""
+        log = self._series.log
+        return committed_seal(log.last) if log.committed == log.last.index else SEAL
 
     def _append(self, generation: _Generation, contents: list[bytes]) -> Steps[None, None]:
         series = self._series
@@ -356,8 +379,11 @@ class LogWriter:
         self._counters.sync_s.observe((yield Append(number, at, data)))
         self._counters.written.value += len(data)
         series.sizes[number] = at + len(data)
-        self._is_sealed = contents[0] is SEAL
+        self._last_seal = contents[0] if contents[0][0] == FrameKind.SEAL else b""
         has_news = contents[0][0] == FrameKind.CHUNK
+        if has_news and not self._awaits_idle:
+            self._awaits_idle = True
+            self._ctx.start_task(self._seal_when_idle, name="log seal")
         if had_image := generation.contents is not None:
             has_news |= self._note_progress(generation, contents)
         if generation is not self._current:

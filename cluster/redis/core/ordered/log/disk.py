@@ -41,6 +41,9 @@ class LogDisk(Protocol):
     def delete(self) -> None:
         """Delete the log, since this node no longer owns the database."""
 
+    def set_aside(self) -> None:
+        """Like `delete`, but keep the files for `hypercache restore`."""
+
 
 type OpenLogDisk = Callable[[int, StoredLog, Callable[[Position | None], None]], LogDisk]
 """Returns the disk of a database, given its log and the function that takes its reports."""

@@ -1,6 +1,6 @@
 """The entries of a log."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 import attrs
@@ -17,6 +17,18 @@ class Position(NamedTuple):
 
 START: Final = Position(0, 0)
 """The position of a log without entries."""
+
+
+class LogGap(NamedTuple):
+    """A takeover: the first entry of `term` follows `after`, so the log has none in between."""
+
+    after: Position
+    term: int
+
+
+def is_skipped(position: Position, gaps: Iterable[LogGap]) -> bool:
+    """Whether a log with these gaps cannot have the entry at a position."""
+    return any(after < position and position.term < term for after, term in gaps)
 
 
 @attrs.define

@@ -10,7 +10,7 @@ import msgpack
 
 from cluster.core.types import NodeId, hash_of
 from cluster.redis.core.ordered.changes import CLEAR
-from cluster.redis.core.ordered.log.entries import START, LogEntry, Position
+from cluster.redis.core.ordered.log.entries import START, LogEntry, LogGap, Position
 
 MARK: Final = b"\xff"
 """Precedes the array. No other message about ordered databases begins with it."""
@@ -65,6 +65,7 @@ class LogCopy:
         first: the `number` of the first part, which identifies the copy.
         at: how many parts precede this one.
         is_member: whether the owner is in sync. It then keeps its rows until the copy is complete.
+        gaps: see `Registration`.
     """
 
     term: int
@@ -78,6 +79,7 @@ class LogCopy:
     leaves: Sequence[bytes]
     pieces: Sequence[EntryPiece]
     is_last: bool
+    gaps: Sequence[LogGap] = ()
 
 
 @attrs.define

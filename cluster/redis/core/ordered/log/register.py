@@ -12,7 +12,7 @@ import attrs
 import msgpack
 
 from cluster.core.types import NODE_ID_CHARS_MAX, NodeId
-from cluster.redis.core.ordered.log.entries import START, Position
+from cluster.redis.core.ordered.log.entries import START, LogGap, Position
 from cluster.redis.core.ordered.packing import UnpackError
 
 VALUE_BYTES_MIN: Final = 1024
@@ -37,6 +37,7 @@ class Registration:
         position: an entry that all of them had when they were named.
         old_head: the register's last value in format 1. Once there are members, it is `HAS_PAGES`
             until the pages have been removed.
+        gaps: of the latest takeovers at which an absent owner may have had further commits.
     """
 
     leader: NodeId = ""
@@ -45,6 +46,7 @@ class Registration:
     members: tuple[NodeId, ...] = ()
     position: Position = START
     old_head: bytes = b""
+    gaps: tuple[LogGap, ...] = ()
 
     def written(self) -> bytes:
         """Return the value. It has format 1 until the first term."""
@@ -53,7 +55,7 @@ class Registration:
         if not self.term:
             return leader + old
         fields = self.term, self.origin, self.members, self.position, old if self.old_head else None
-        return leader + _LOG + msgpack.packb(fields)
+        return leader + _LOG + msgpack.packb((*fields, self.gaps))
 
 
 def registration_of(value: bytes) -> Registration:
@@ -65,8 +67,13 @@ def registration_of(value: bytes) -> Registration:
     if version != _LOG:
         raise UnpackError("a later release has written this database")
     try:
-        term, origin, members, position, old, *_ = msgpack.unpackb(value[NODE_ID_CHARS_MAX + 1 :])
+        term, origin, members, position, old, *more = msgpack.unpackb(
+            value[NODE_ID_CHARS_MAX + 1 :]
+        )
+        gaps = [LogGap(Position(*after), later) for after, later in (more[0] if more else ())]
         old_head = b"" if old is None else HAS_PAGES + old
-        return Registration(leader, term, origin, tuple(members), Position(*position), old_head)
+        return Registration(
+            leader, term, origin, tuple(members), Position(*position), old_head, tuple(gaps)
+        )
     except (ValueError, TypeError) as error:
         raise UnpackError(f"the register of this database is invalid: {error}") from None

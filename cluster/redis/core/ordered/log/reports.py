@@ -16,7 +16,7 @@ class LogEvent(enum.Enum):
     COPYING = enum.auto()
     """The leader has begun to send all rows to the node."""
     POSSIBLE_LOSS = enum.auto()
-    """No in-sync owner has its rows, so the node continues with the latest copy that is left."""
+    """The node leads without an intact in-sync owner, or has commits that its leader lacks."""
     LOST = enum.auto()
     """No owner has any rows, so the node refuses commands until FLUSHDB."""
     CONVERTED = enum.auto()

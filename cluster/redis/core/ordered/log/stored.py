@@ -60,6 +60,12 @@ class StoredLog:
             return self._entries[-behind].previous == position
         return position == self.last
 
+    @property
+    def committed_position(self) -> Position:
+        """The position of the last entry that is known to be committed."""
+        behind = self.last.index - self.committed
+        return self._entries[-behind].previous if behind else self.last
+
     def entries_after(self, position: Position) -> Iterator[LogEntry]:
         """Return the entries after a position for which `has` is true."""
         count = self.last.index - position.index

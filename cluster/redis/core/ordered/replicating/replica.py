@@ -3,7 +3,7 @@
 See `replication` for the protocol.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from math import inf
 from typing import Final
 
@@ -11,7 +11,14 @@ import attrs
 
 from cluster.core.types import NodeId
 from cluster.redis.core.ordered.log.disk import NO_DISK, refusal_by
-from cluster.redis.core.ordered.log.entries import START, Image, LogEntry, Position
+from cluster.redis.core.ordered.log.entries import (
+    START,
+    Image,
+    LogEntry,
+    LogGap,
+    Position,
+    is_skipped,
+)
 from cluster.redis.core.ordered.log.messages import (
     EntryJoiner,
     LogAppend,
@@ -22,6 +29,7 @@ from cluster.redis.core.ordered.log.messages import (
     request_id,
 )
 from cluster.redis.core.ordered.log.owners import has_majority
+from cluster.redis.core.ordered.log.reports import LogEvent
 from cluster.redis.core.ordered.log.stored import StoredLog
 from cluster.redis.core.ordered.replicating.ways import send_by
 from cluster.redis.core.ordered.runtime.flows import Flow
@@ -178,6 +186,22 @@ class LogReplica:
             self._disk.begin(attrs.evolve(image, table=image.table.copy()), continues=False)
         self.scheduler.nudge()
 
+    def set_aside_if_skipped(self, origin: int, gaps: Sequence[LogGap]) -> None:
+        """Before a log replaces this one, save and report any commits that it lacks."""
+        log, host = self.log, self._host
+        if not log.committed or (
+            origin == log.origin and not is_skipped(log.committed_position, gaps)
+        ):
+            return
+        host.record_event(self.database, LogEvent.POSSIBLE_LOSS, host.node)
+        text = "this node has commits that its leader lacks, so they may be lost"
+        if self._disk:
+            self._disk.set_aside()
+            text += ": hypercache restore reads them from the .old files in its --data-dir"
+        host.outbox.log("error", f"ordered database {self.database}: {text}")
+        log.install(Image(0, START, RowTable()))
+        self._saved, self.is_confirmed = START, False
+
     def trim(self, shared: int, more_bytes: int = 0) -> None:
         """Forget the entries that no owner needs, and the oldest ones if there are too many."""
         log = self.log
@@ -246,6 +270,7 @@ class LogReplica:
             self._copy, self._copied = _IncomingCopy(), (part.first, 0)
             self._up_to_date_in = None
             self.scheduler.nudge()
+            self.set_aside_if_skipped(part.origin, part.gaps)
             if not part.is_member:  # frees the memory; the files stay until the copy is saved
                 self.log.install(Image(0, START, RowTable()))
         copy = self._copy if self._has_memory(is_member=part.is_member) else None
@@ -358,6 +383,7 @@ class LogReplica:
             is_needed = self._host.node in (registration.leader, *registration.members)
             is_moved = has_majority(self._host.owners(self.database).current, registration.members)
             if is_moved and not (is_needed or self._is_owned() or self.log.lent):
+                self.set_aside_if_skipped(registration.origin, registration.gaps)
                 self._forget()
                 if self._disk:
                     self._disk.delete()

@@ -439,12 +439,11 @@ class Replication:
             if was_copied or (is_urgent and status.number < follower.needed):
                 self._ask(follower)
             else:
-                # A repeat finds out whether the report of its disk was lost.
-                is_told = (
-                    status.committed == log.last.index or follower.node in self.registration.members
-                )
-                is_done = status.saved == log.last and is_told
-                wait_s = HEARTBEAT_S if is_done else LAG_S if is_urgent else PROBE_MAX_S
+                # A repeat replaces a lost report of its disk, or announces the commit.
+                is_saved = status.saved == log.last
+                is_done = is_saved and status.committed == log.last.index
+                is_awaited = is_urgent and not is_saved
+                wait_s = HEARTBEAT_S if is_done else LAG_S if is_awaited else PROBE_MAX_S
                 self._plan(follower, now + (min(wait_s, PROBE_MAX_S) if status.is_full else wait_s))
         elif status.is_overrun:
             follower.copy = None
@@ -559,7 +558,7 @@ class Replication:
                 self.term, self._log.origin, follower.number, status.life,
                 part.first if part else follower.number, part.at + 1 if part else 0,
                 follower.node in self.registration.members, copy.image.position, leaves, pieces,
-                is_last,
+                is_last, self.registration.gaps,
             )  # fmt: skip
             self._extend(copy.image.table.size_bytes if is_last else 0)
         copy.part = attrs.evolve(part, number=follower.number)

@@ -2,7 +2,12 @@
 
 A member is **intact** if it still has all that it has saved. One that has lost its memory or its
 disk has no log. One that was restored from an old copy is behind another member, or behind what
-any owner has applied. That goes unnoticed if all owners that have more are down.
+any owner has applied. If all owners that have more are down, it leads anyway. So a takeover
+that they may have missed leaves a `LogGap` in the register, and an owner whose last commit lies in
+a gap sets its log aside and reports the loss.
+
+Example: n1 is restored to entry (5, 10), and takes over with n3 in term 8. n2 returns with the
+commit (5, 12), which lies between (5, 10) and term 8, however long the new log has become.
 
 If no member is intact, the owner with the latest log leads, and commits may have been lost. That
 needs answers from all members that are still in the ring. If no owner has a log at all, the
@@ -16,7 +21,7 @@ import attrs
 
 from cluster.core.types import NodeId, Stamp
 from cluster.redis.core.ordered.log.disk import refusal_by
-from cluster.redis.core.ordered.log.entries import Image, Position
+from cluster.redis.core.ordered.log.entries import START, Image, LogGap, Position, is_skipped
 from cluster.redis.core.ordered.log.messages import AskToLead, LogSurvey, LogSurveyed
 from cluster.redis.core.ordered.log.owners import has_majority
 from cluster.redis.core.ordered.log.register import HAS_PAGES, Registration
@@ -34,6 +39,8 @@ from cluster.redis.core.ordered.transactions import DIRECT, Ending, TransactionO
 SURVEY_S: Final = 0.1
 SURVEYS_MAX: Final = 10
 """A survey is repeated after this time, until all have answered or the answers suffice."""
+GAPS_MAX: Final = 8
+"""So many fit into the smallest register."""
 DAMAGE_ROW: Final = b"\0D"
 """Exists if the database was lost. Its value says why commands are refused."""
 
@@ -44,6 +51,8 @@ class Candidate:
 
     Attributes:
         state: its answer to the survey.
+        is_witnessed: whether it is intact, and a majority of the owners is confirmed. One of these
+            has all commits, and none can have been restored since.
         known_term: the highest term of the register and of all answers.
         rooms: by owner, the size of the largest copy that it could hold, as far as that is known.
     """
@@ -51,6 +60,7 @@ class Candidate:
     node: NodeId
     state: LogSurveyed
     is_intact: bool
+    is_witnessed: bool
     known_term: int
     stamp: Stamp
     registration: Registration
@@ -140,7 +150,11 @@ class CandidateSearch:
         term = max([registration.term, *(each.term for each in answers.values())])
         rooms = {x: size for x in owners.everyone if (size := host.memory.size_of(x))}
         rooms |= {x: each.room_bytes for x, each in answers.items() if x in owners.everyone}
-        return Candidate(best, answers[best], best in intact, term, stamp, registration, rooms)
+        confirmed = [node for node, each in answers.items() if each.is_confirmed]
+        is_witnessed = best in intact and has_majority(owners.current, confirmed)
+        return Candidate(
+            best, answers[best], best in intact, is_witnessed, term, stamp, registration, rooms
+        )
 
     def _check_refusals(
         self, registration: Registration, answers: Mapping[NodeId, LogSurveyed]
@@ -211,12 +225,15 @@ def take_over(
     # The clock only keeps terms apart if the register itself was lost or restored.
     term = max(candidate.known_term + 1, scheduler.wall_ms)
     registration = attrs.evolve(before, leader=host.node, term=term, origin=before.origin or term)
+    last = log.last if before.members and log.origin == before.origin else START
+    registration = attrs.evolve(registration, gaps=_gaps_with(LogGap(last, term), candidate))
     store = DatabaseStore(scheduler, host, replica.database)
     stamp = yield from store.replace(candidate.stamp, registration)
     has_changed = (replica.life, log.origin) != (life, candidate.state.origin)
     if has_changed or (replica.promised >= term):
         raise StoreFailedError(REPLACED)
     replica.promise(host.node, term)
+    replica.set_aside_if_skipped(registration.origin, registration.gaps)
     if not before.members:
         # An earlier leader that has not committed may have begun with other rows.
         replica.install(Image(registration.origin, Position(term, 0), first_rows))
@@ -224,6 +241,18 @@ def take_over(
     elif not candidate.is_intact:
         _continue_after_loss(host, replica, registration)
     return Replication(scheduler, host, replica, stamp, registration)
+
+
+def _gaps_with(new: LogGap, candidate: Candidate) -> tuple[LogGap, ...]:
+    """Return the gaps of the log that a takeover continues."""
+    before = candidate.registration
+    # A takeover that never committed may have skipped entries which this one keeps.
+    gaps = [each for each in before.gaps if not is_skipped(new.after, [each])]
+    # Nothing was committed since such a takeover, so repeated attempts must not displace its gap.
+    is_repeat = any(x.term > before.position.term and x.after <= new.after for x in gaps)
+    if not (candidate.is_witnessed or is_repeat):
+        gaps.append(new)
+    return tuple(gaps[-GAPS_MAX:])
 
 
 def _continue_after_loss(
