@@ -1,6 +1,6 @@
 """Finds out whether nodes have evicted keys during an import.
 
-A full node takes every write, and evicts other keys for it. So the number of written keys does not
+A full node takes every cache key, and evicts others for it. So the number of written keys does not
 tell whether a backup has fit. The owners are asked for their counts before and after the import.
 """
 
@@ -27,6 +27,7 @@ class _OwnerCounts:
         keys: those that it holds, without the keys of ordered databases.
         share: the part of all keys that it owns.
         has_ordered: whether it holds parts of ordered databases.
+        resp_evict: the value of its `--resp-evict`.
     """
 
     boot: int
@@ -34,6 +35,7 @@ class _OwnerCounts:
     keys: int
     share: float
     has_ordered: bool
+    resp_evict: str
 
 
 class EvictionWatch:
@@ -58,6 +60,10 @@ class EvictionWatch:
     async def begin(self) -> None:
         """Note the counts before the first write."""
         self._before = await self._counts()
+
+    def is_declared(self, database: int) -> bool:
+        """Whether all owners that answered `begin` evict the keys of a Redis database."""
+        return all(str(database) in each.resp_evict.split(",") for each in self._before.values())
 
     async def end(self) -> None:
         """Count the evictions since `begin`."""
@@ -92,6 +98,7 @@ class EvictionWatch:
                 keys=status["keys"],
                 share=owned[owner] / partitions_of(ring),
                 has_ordered=bool(status["ordered_records"]),
+                resp_evict=status["options"].get("--resp-evict", ""),
             )
 
         ring = await self._control("ring")

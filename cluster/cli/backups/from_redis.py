@@ -26,7 +26,7 @@ from cluster.config.redis_ports import PortKind
 from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.core.reserved_keys import DATABASES as ORDERED
 from cluster.core.reserved_keys import database_of
-from cluster.core.storage.integers import count_of_body
+from cluster.core.storage.protection import Purpose
 from cluster.core.types import KEY_BYTES_MAX, WALL_MS_MAX
 from cluster.errors import ConfigError, Forbidden, Unauthorized, Unavailable
 from cluster.management.exports.export_file import PART_BYTES, ExportPart
@@ -328,9 +328,11 @@ class RedisCopy:
             self._part_bytes += piece.weight
         else:
             body = body_from(piece.type_name, piece.members)
-            is_counter = count_of_body(body) is not None  # Redis does not record increments
+            # Redis does not record which commands wrote a key, so any key may be a lock.
+            is_cache = self._importer.evictions.is_declared(self._target)
+            purpose = Purpose.CACHE if is_cache else Purpose.REDIS_STATE
             part.keys.append(prefix_of(self._target) + piece.key)
-            part.records.append(record_of(body, piece.expiry_ms, protect=is_counter))
+            part.records.append(record_of(body, piece.expiry_ms, purpose))
             self._part_bytes += len(body)
         if self._part_bytes >= PART_BYTES:
             await self._flush()

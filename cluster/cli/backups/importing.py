@@ -31,8 +31,8 @@ from cluster.core.journal.frames import Damage
 from cluster.core.messages.operations import CACHED, RESTORED, RESTORED_OVER, AtomicKind
 from cluster.core.reserved_keys import SCRIPT_KEY
 from cluster.core.storage import record as rec
-from cluster.core.storage.clock import STAMP_BYTES, Mark, ballot, is_ballot, marked_stamp
-from cluster.core.storage.protection import is_state
+from cluster.core.storage.clock import STAMP_BYTES, ballot, is_ballot
+from cluster.core.storage.protection import Purpose, marked, purpose_of
 from cluster.core.types import VALUE_BYTES_MAX, Level
 from cluster.errors import (
     ClusterError,
@@ -55,11 +55,11 @@ OF_ONE_KEY: Final = (InvalidKey, InvalidValue, LevelConflict, WrongValue)
 """Errors that say nothing about the other keys, as does `ValueTooLarge`."""
 
 
-def record_of(body: bytes, expiry_ms: int, *, protect: bool = False) -> bytes:
-    """Return a record to import; its stamp only carries the mark, as each write gets a new one."""
-    return rec.make(
-        marked_stamp(ballot(1, 0), Mark.STATE) if protect else bytes(STAMP_BYTES), body, expiry_ms
-    )
+def record_of(body: bytes, expiry_ms: int, purpose: Purpose = Purpose.CACHE) -> bytes:
+    """Return a record to import. Its stamp only carries the purpose: each write gets a new one."""
+    if purpose is Purpose.CACHE:
+        return rec.make(bytes(STAMP_BYTES), body, expiry_ms)
+    return marked(rec.make(ballot(1, 0), body, expiry_ms), purpose)
 
 
 @attrs.define
@@ -153,7 +153,7 @@ class Importer:
         self._named = 0
         self._records: Final[dict[bytes, bytes]] = {}
         """The records of the current part that are not stored yet."""
-        self._evictions: Final = EvictionWatch(control)
+        self.evictions: Final = EvictionWatch(control)
         self._clock_ahead_ms = 0
         """How far this machine's clock is ahead of the cluster's."""
         self._recent_deletes: Final = RecentDeletes(shell.output.remark)
@@ -180,15 +180,15 @@ class Importer:
         # The status has the clock of that node's machine, which the cluster may have overruled.
         cluster_ms = node.status["wall_ms"] - round(1000 * node.metric("clock_offset_seconds"))
         self._clock_ahead_ms = self.wall_ms() - cluster_ms
-        await retry(self._evictions.begin)
+        await retry(self.evictions.begin)
 
     async def finish(self, retry: Retry) -> None:
         """Count and report the keys that nodes have evicted since `begin`."""
         if self.done.written:
-            await retry(self._evictions.end)
-        self.done.evicted = self._evictions.evicted
+            await retry(self.evictions.end)
+        self.done.evicted = self.evictions.evicted
         if self.done.evicted:
-            self._shell.output.remark(self._evictions.loss(self.done.written))
+            self._shell.output.remark(self.evictions.loss(self.done.written))
 
     async def run(
         self, parts: Iterable[ExportPart | Damage], size: int, show: Show, retry: Retry
@@ -257,47 +257,49 @@ class Importer:
         await self._pieces.send(part.database, wanted, wall_ms, value_max, retry)
 
     async def _store(self) -> None:
-        """Write the records that are not stored yet, grouped by expiry and kind.
+        """Write the records that are not stored yet, grouped by expiry, level and purpose.
 
         Raises:
             ClusterError: the first error that concerns not only its key.
         """
-        groups: dict[tuple[int, Level], list[bytes]] = defaultdict(list)
+        groups: dict[tuple[int, Level, Purpose], list[bytes]] = defaultdict(list)
         sample_left = self._recent_deletes.sample_left if self._skip_existing else 0
         for key, record in islice(self._records.items(), sample_left or None):
-            is_atomic = is_ballot(record) if self._skip_existing else is_state(record)
+            purpose = purpose_of(record)
+            is_atomic = is_ballot(record) if self._skip_existing else purpose is not Purpose.CACHE
             level = Level.LINEARIZABLE if is_atomic else Level.QUORUM
-            groups[rec.expiry_of(record), level].append(key)
+            groups[rec.expiry_of(record), level, purpose].append(key)
         errors: list[ClusterError] = []
         limit = trio.CapacityLimiter(WRITES_AT_ONCE)
 
-        async def store(expiry_ms: int, level: Level, keys: list[bytes]) -> None:
+        async def store(group: tuple[int, Level, Purpose], keys: list[bytes]) -> None:
             async with limit:
-                outcomes = await self._write(expiry_ms, level, keys)
+                outcomes = await self._write(*group, keys)
             for key, outcome in outcomes.items():
                 if not self._stored(key, outcome):
                     self._unanswered.add(key)
                     errors.append(outcome)
 
         async with trio.open_nursery() as nursery:
-            for (expiry_ms, level), keys in groups.items():
-                nursery.start_soon(store, expiry_ms, level, keys)
+            for group, keys in groups.items():
+                nursery.start_soon(store, group, keys)
         if errors:
             raise errors[0]
 
-    async def _write(self, expiry_ms: int, level: Level, keys: list[bytes]) -> dict[bytes, Any]:
+    async def _write(
+        self, expiry_ms: int, level: Level, purpose: Purpose, keys: list[bytes]
+    ) -> dict[bytes, Any]:
         """Store keys with the same expiry (0: never), each in one step. Return their outcomes."""
         bodies = [rec.body_of(self._records[key]) for key in keys]
         deadline = self._driver.deadline(self._shell.options.timeout_s)
         ttl_ms = rec.FIXED_EXPIRY + expiry_ms if expiry_ms else 0
         operation: BatchOperation = WriteOperation(level, deadline, keys, bodies, ttl_ms)
-        if self._skip_existing:
-            conditions = [RESTORED if is_state(self._records[key]) else CACHED for key in keys]
-        else:
-            conditions = [RESTORED_OVER] * len(keys)
         if self._skip_existing or level is Level.LINEARIZABLE:
-            kind = AtomicKind.ADD
-            operation = AtomicOperation(level, deadline, keys, kind, bodies, conditions, ttl_ms)
+            restored = RESTORED if self._skip_existing else RESTORED_OVER
+            conditions = [CACHED if purpose is Purpose.CACHE else restored] * len(keys)
+            operation = AtomicOperation(
+                level, deadline, keys, AtomicKind.ADD, bodies, conditions, ttl_ms, purpose.value
+            )
         await self._driver.run(operation)
         return dict(zip(keys, operation.outcomes, strict=True))
 

@@ -34,9 +34,10 @@ from cluster.client.typed_values import unpacked
 from cluster.client.values import ValueCodec
 from cluster.core.journal.frames import Stored
 from cluster.core.key_limits import LISTED_KEYS_MAX
-from cluster.core.reserved_keys import DATABASES
+from cluster.core.reserved_keys import DATABASES, database_of
 from cluster.core.storage import record as rec
-from cluster.core.storage.protection import is_state
+from cluster.core.storage.members import is_redis_collection
+from cluster.core.storage.protection import Purpose, purpose_of
 from cluster.core.types import WALL_MS_MAX, CoreError, check_key
 from cluster.errors import InvalidValue
 from cluster.management.exports.export_file import PART_BYTES, ExportPart
@@ -127,9 +128,12 @@ def line_of(key: bytes, record: bytes) -> bytes:
     """Return the line of a record that has a value."""
     expiry_ms = rec.expiry_of(record)
     body = rec.body_of(record)
-    more = {"expires_at": expiry_ms / 1000} if expiry_ms else {}
-    if is_state(record):
-        more["protected"] = True
+    more: dict[str, Any] = {"expires_at": expiry_ms / 1000} if expiry_ms else {}
+    purpose = purpose_of(record)
+    if purpose is not _default_purpose(body):
+        more["protected"] = purpose is not Purpose.CACHE
+        if purpose is Purpose.REDIS_STATE and database_of(key) == 0:
+            more["database"] = 0  # other clients share it; see `_purpose_in`
     encoding = body[0]
     if encoding in {rec.STR, rec.MSGPACK}:
         with suppress(*_UNFIT):  # it has no readable form
@@ -379,11 +383,26 @@ def _parsed(line: str | None, wall_ms: Callable[[], int]) -> _RecordLine | _Piec
     if database in DATABASES:
         return _PieceLine(database, _piece_in(key, fields, wall_ms))
     key = check_key(name_of(database, key) if database else key)
-    protect = fields.get("protected", False)
-    if type(protect) is not bool:
+    body = _body_in(fields, wall_ms)
+    purpose = _purpose_in(fields, key, body)
+    return _RecordLine(key, record_of(body, _expiry_in(fields, wall_ms), purpose))
+
+
+def _default_purpose(body: bytes) -> Purpose:
+    """Return the purpose without "protected". Only modifying commands build a Redis collection."""
+    return Purpose.REDIS_STATE if is_redis_collection(record_of(body, 0)) else Purpose.CACHE
+
+
+def _purpose_in(fields: dict[str, Any], key: bytes, body: bytes) -> Purpose:
+    """Return a key's purpose. State belongs to Redis clients if the line names their database."""
+    if "protected" not in fields:
+        return _default_purpose(body)
+    if type(fields["protected"]) is not bool:
         raise ValueError('"protected" must be true or false')
-    record = record_of(_body_in(fields, wall_ms), _expiry_in(fields, wall_ms), protect=protect)
-    return _RecordLine(key, record)
+    if not fields["protected"]:
+        return Purpose.CACHE
+    is_of_redis = fields.get("database") is not None or database_of(key)
+    return Purpose.REDIS_STATE if is_of_redis else Purpose.STATE
 
 
 def _may_be_swapped(fields: dict[str, Any], database: int) -> bool:

@@ -48,7 +48,7 @@ async def from_redis(_tmp_path, monkeypatch):
 @virtual()
 async def test_an_import_that_does_not_fit_fails_with_both_numbers(tmp_path, monkeypatch, source):
     command = await source(tmp_path, monkeypatch)
-    async with memory_cluster(3, **SMALL) as cluster, cluster.client() as cache:
+    async with memory_cluster(3, resp_evict=(0,), **SMALL) as cluster, cluster.client() as cache:
         ran = await run(cluster, *command, "--json")
         remaining = len(await cache.get_many([*TEXTS]))
     counts = json.loads(ran.out)
@@ -57,6 +57,18 @@ async def test_an_import_that_does_not_fit_fails_with_both_numbers(tmp_path, mon
     assert written == len(TEXTS) > 1.5 * remaining
     assert abs(held - remaining) <= 3
     assert abs(written - evicted - remaining) <= 10, "two owners may evict the same key"
+
+
+@pytest.mark.slow
+@virtual()
+async def test_keys_of_redis_are_refused_rather_than_evicted(tmp_path, monkeypatch):
+    command = await from_redis(tmp_path, monkeypatch)
+    async with memory_cluster(1, **SMALL) as cluster, cluster.client() as cache:
+        ran = await run(cluster, *command)
+        remaining = len(await cache.get_many([*TEXTS]))
+    assert ran.code
+    assert f"{remaining} keys were imported" in ran.err
+    assert "--resp-evict 0" in ran.err
 
 
 @pytest.mark.slow

@@ -139,8 +139,8 @@ async def test_exported_rows_of_numbers_are_imported_unless_they_were_swapped():
 def test_the_lines_of_the_manual_are_read_and_written_as_they_stand():
     page = (Path(__file__).parents[3] / "docs/reference/exports.md").read_text()
     (text,) = re.findall(r"^```json\n(.*?)^```$", page, re.MULTILINE | re.DOTALL)
-    found, _ = read(text.encode())
-    lines = [json_lines.line_of(key, record_of(*rest)) for key, *rest in found]
+    part, _ = json_lines.parts_in(text.encode(), 0, 100, lambda: NOW_MS, print)
+    lines = map(json_lines.line_of, part.keys, part.records)
     assert b"".join(lines).decode() == text
 
 

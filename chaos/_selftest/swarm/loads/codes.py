@@ -19,6 +19,7 @@ from chaos.world import World
 from cluster.cli.backups.importing import Importer, record_of
 from cluster.cli.shell import Shell
 from cluster.client import Cache
+from cluster.core.storage.protection import Purpose
 from cluster.core.storage.record import STR
 from cluster.environment import random_stream
 from cluster.errors import ClusterError
@@ -59,7 +60,7 @@ class Codes:
     async def issue(self, cache: Cache, prefix: str) -> None:
         """Import a batch as protected keys."""
         keys = _codes_of(prefix)
-        records = [record_of(bytes([STR]) + b"voucher", 0, protect=True)] * len(keys)
+        records = [record_of(bytes([STR]) + b"voucher", 0, Purpose.STATE)] * len(keys)
         options, output = SimpleNamespace(timeout_s=TIMEOUT_S), SimpleNamespace(remark=str)
         shell = cast("Shell", SimpleNamespace(options=options, output=output, wall_s=float))
         importer = Importer(shell, cache._driver, cache.control)  # noqa: SLF001 - as the command does
