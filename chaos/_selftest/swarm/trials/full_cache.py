@@ -17,9 +17,9 @@ from typing import Any, Final
 import trio
 
 from chaos._selftest.availability import popular_keys, refused_registers
-from chaos._selftest.swarm.loads.state import StateLoad, connected
-from chaos._selftest.swarm.loads.state_calls import REDIS
 from chaos._selftest.swarm.trials.absence import TIMEOUT_S, WAYS, absent, spare_node
+from chaos._selftest.swarm.trials.state import StateLoad, connected
+from chaos._selftest.swarm.trials.state_calls import REDIS
 from chaos._selftest.swarm.trials.weaker_levels import compare_levels
 from chaos.history.violation import STATE_IS_KEPT, Violation
 from chaos.world import World

@@ -13,8 +13,8 @@ from typing import Any, Final
 import attrs
 import trio
 
-from chaos._selftest.swarm.loads import state_calls
-from chaos._selftest.swarm.loads.state_calls import Caller, Effect, Interface, StateCall
+from chaos._selftest.swarm.trials import state_calls
+from chaos._selftest.swarm.trials.state_calls import Caller, Effect, Interface, StateCall
 from chaos.checkers import state
 from chaos.checkers.key_history import CLOCK_ERROR_S
 from chaos.history.operations import Action, Operation, OperationOutcome
