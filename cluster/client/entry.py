@@ -53,7 +53,10 @@ class Stamp(bytes):
 
     @property
     def wall_ms(self) -> int:
-        """When the record was stamped, in milliseconds since the epoch by that node's clock."""
+        """When the record was stamped, in milliseconds since the epoch by that node's clock.
+
+        For an atomic operation, this can be up to 10 s before the write.
+        """
         return wall_ms_of(self)
 
     @property
