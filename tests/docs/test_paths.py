@@ -35,7 +35,7 @@ LOOKALIKES = {
     "statefulset/hypercache",
     # functions of Lua scripts
     *("redis.call", "redis.error_reply", "redis.pcall", "redis.setresp", "redis.sha1hex"),
-    "redis.status_reply",
+    *("redis.status_reply", "redis.REDIS_VERSION", "redis.REDIS_VERSION_NUM"),
     # files of control groups
     *("memory.high", "memory.max"),
     # host names
