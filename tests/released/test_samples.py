@@ -526,8 +526,9 @@ async def test_exports_of_a_full_cache_fit_a_node_with_the_same_options(sample, 
         ran = await run(cluster, "import", sample.folder / name)
         assert (ran.code, ran.err) == (0, "")
         await assert_full_cache(cluster, sample, omitted={full.LOCK})
-        # JSON Lines of release 0.11.0 do not tell undeclared values from cached ones.
+        # JSON Lines of release 0.11.0 do not tell undeclared strings from cached ones.
         protected = {key for key in STATE if PURPOSES[key] == full.PROTECTED}
+        protected |= {"SADD", "RPUSH", "HSET short", "HSET long"}
         assert await state_in(cluster) == (STATE if name == "export.hc" else protected)
 
 

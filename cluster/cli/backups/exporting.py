@@ -67,13 +67,13 @@ def place_in(data: Stored, prefix: bytes) -> Place:
     is_begun = False
     listed = set[bytes]()
     for part in parts_of(data):
-        if isinstance(part, Damage):
+        if isinstance(part, Damage) or part.pieces:  # ordered databases are read again
             break
         if not is_begun and part.prefix != prefix:
             raise ConfigError("export: --resume needs the same --prefix as the original export")
         keys += part.key_count
         listed.update(part.keys)
-        if part.cursor:  # ordered databases follow the last one, so they are read again
+        if part.cursor:
             place = Place(part.end, keys, part.cursor, listed)
             listed = set()
         is_begun = True
