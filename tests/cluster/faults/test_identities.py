@@ -9,7 +9,15 @@ from actors.testing import run_virtual, virtual
 from chaos.simulated.cluster import PORT, WALL_START_MS
 from cluster.client.control.link import ask_node
 from cluster.core.identity.proofs import digest_of
-from cluster.errors import BatchError, ConfigError, Forbidden, Timeout, Unauthorized, Unavailable
+from cluster.errors import (
+    BatchError,
+    ConfigError,
+    Forbidden,
+    StoreFull,
+    Timeout,
+    Unauthorized,
+    Unavailable,
+)
 from cluster.gateway.access import access_control
 from cluster.wire import credentials
 from tests.cluster.kit.memory_cluster import QUIET, QUORUM, memory_cluster
@@ -55,6 +63,25 @@ async def test_a_forbidden_call_is_recorded_without_its_key_and_the_story_needs_
         assert records[-1].outcome == "forbidden"
         assert "lacks the permission" in records[-2].outcome
         assert "other" not in repr(records)
+
+
+@pytest.mark.slow
+@virtual()
+async def test_a_refusal_of_state_does_not_name_the_keys_of_another_identity(identities):
+    both = scopes("read", "write")
+    path = identities(**{x: f'{both}\nkey_prefixes = ["{x}:"]' for x in ("shop", "blog")})
+    options = {"memory_max_bytes": 22_000, "value_max_bytes": 1_000, "auth_file": path, **QUIET}
+    async with (
+        memory_cluster(1, **options) as cluster,
+        cluster.client(token="shop") as shop,
+        cluster.client(token="blog") as blog,
+    ):
+        with pytest.raises(StoreFull, match="'shop:seen:'"):  # noqa: PT012
+            for number in range(30):
+                await shop.add(f"shop:seen:{number}", "v" * 900)
+        with pytest.raises(StoreFull, match="state") as refusal:
+            await blog.add("blog:1", "v" * 990)
+        assert "shop" not in f"{refusal.value} {await blog.control('status')}"
 
 
 @virtual()
