@@ -48,7 +48,7 @@ def with_second(body):
 def test_a_healthy_cluster():
     findings = list(diagnose(survey()))
     assert [each.check for each in findings if not each.ok] == []
-    assert len(findings) == 24
+    assert len(findings) == 25
 
 
 def test_a_slow_node_is_named_unless_one_answer_alone_was_late():
@@ -231,7 +231,7 @@ async def test_the_command():
     world.environment = {"HYPERCACHE_TARGET": "n1:1"}
     ran = await world.run("doctor")
     assert ran.code == 0
-    assert ran.out.count(b"ok\t") == 24
+    assert ran.out.count(b"ok\t") == 25
     del world.nodes["n2:1"]
     ran = await world.run("doctor", "--json")
     assert ran.code == 1
