@@ -4,15 +4,13 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from cluster.core.messages.operations import Atomic, AtomicKind, FailureCode, Read, Refused
-from cluster.core.reserved_keys import DATABASES, PREFIX, register_key
+from cluster.core.reserved_keys import DATABASES, register_key
 from cluster.core.storage import record as rec
 from cluster.core.types import CoreError, Level, Stamp
-from cluster.redis.core.commands.calls import body_of_calls
-from cluster.redis.core.event_setting import EventSetting, bits_of, setting_in
+from cluster.redis.core.ordered.log.host import LogHost
 from cluster.redis.core.ordered.log.register import Registration, registration_of
 from cluster.redis.core.ordered.packing import UnpackError
 from cluster.redis.core.ordered.runtime.flows import Flow
-from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
 
 REPEAT_S: Final = 1.0
@@ -23,9 +21,6 @@ REPLACED: Final = "another node has taken over"
 
 _NOT_NOW: Final = frozenset((FailureCode.UNAVAILABLE, FailureCode.OVERLOADED))
 _BYTES: Final = bytes((rec.BYTES,))
-
-EVENT_SETTING_KEY: Final = PREFIX + b"events"
-"""The register that holds what CONFIG SET has said about keyspace events."""
 
 
 class StoreFailedError(CoreError):
@@ -39,7 +34,7 @@ class StoreFailedError(CoreError):
 class DatabaseStore:
     """Flows that read and write the register of one database. All raise `StoreFailedError`."""
 
-    def __init__(self, scheduler: FlowScheduler, host: OrderedHost, database: int) -> None:
+    def __init__(self, scheduler: FlowScheduler, host: LogHost, database: int) -> None:
         self._scheduler: Final = scheduler
         self._host: Final = host
         self.database: Final = database
@@ -86,35 +81,7 @@ class DatabaseStore:
         return checked((yield request))
 
 
-class EventSettingStore:
-    """Flows that read and write the setting of keyspace events. Both raise `StoreFailedError`."""
-
-    def __init__(self, scheduler: FlowScheduler, host: OrderedHost) -> None:
-        self._scheduler: Final = scheduler
-        self._value_max: Final = host.limits.value_max
-
-    def read(self) -> Flow[EventSetting | None]:
-        """Read the setting; None if it was never written."""
-        request_id, deadline = self._scheduler.new_request()
-        reply = checked((yield Read(request_id, Level.LINEARIZABLE, deadline, [EVENT_SETTING_KEY])))
-        (record,) = reply.records
-        if record is None or not rec.is_visible(record, self._scheduler.wall_ms):
-            return None
-        return setting_in(int(rec.value_of(record)))
-
-    def write(self, setting: EventSetting) -> Flow[None]:
-        """Replace the setting."""
-        body = body_of_calls([[b"set", b"%d" % bits_of(setting)]], self._value_max)
-        request_id, deadline = self._scheduler.new_request()
-        level, keys = Level.LINEARIZABLE, [EVENT_SETTING_KEY]
-        checked(
-            (yield Atomic(request_id, level, deadline, keys, AtomicKind.COMMAND, [body], [b""]))
-        )
-
-
-def recent_registrations(
-    scheduler: FlowScheduler, host: OrderedHost
-) -> Flow[dict[int, Registration]]:
+def recent_registrations(scheduler: FlowScheduler, host: LogHost) -> Flow[dict[int, Registration]]:
     """Read the registers of all used databases, as a rule with one request."""
     request_id, deadline = scheduler.new_request()
     keys = [*map(register_key, DATABASES)]

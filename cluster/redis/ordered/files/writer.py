@@ -27,7 +27,6 @@ from cluster.core.reserved_keys import database_label
 from cluster.redis.core.ordered.log.entries import Image, LogEntry, Position
 from cluster.redis.core.ordered.log.stored import ENTRY_MEMORY_BYTES, StoredLog
 from cluster.redis.core.ordered.replicating.replica import ENTRIES_SHARE
-from cluster.redis.messages import LogDiskNews
 from cluster.redis.ordered.files.contents import (
     SEAL,
     FrameKind,
@@ -41,6 +40,7 @@ from cluster.services.journal.appender import Append
 from cluster.services.journal.journal import AGAIN, DiskCounters
 from cluster.services.journal.steps import StepRunner, Steps
 from cluster.services.messages.journal import SeriesChanged
+from cluster.services.messages.log_files import LogDiskNews
 from cluster.services.node_context import NodeContext
 
 GROWTH: Final = 3

@@ -18,7 +18,7 @@ class LogEvent(enum.Enum):
     POSSIBLE_LOSS = enum.auto()
     """The node leads without an intact in-sync owner, or has commits that its leader lacks."""
     LOST = enum.auto()
-    """No owner has any rows, so the node refuses commands until FLUSHDB."""
+    """No owner has any rows, so the log continues with `LogApplication.rows_after_loss`."""
     CONVERTED = enum.auto()
     """The node has converted the pages of release 0.10.0 into a log."""
 

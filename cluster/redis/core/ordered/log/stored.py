@@ -5,15 +5,15 @@ can be undone. So an entry that was never committed is simply dropped when anoth
 """
 
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from itertools import islice
 from typing import Final
 
 import msgpack
 
 from cluster.redis.core.ordered.changes import UncommittedChanges, apply_unpacked
+from cluster.redis.core.ordered.log.application import LentTable
 from cluster.redis.core.ordered.log.entries import START, Image, LogEntry, Position
-from cluster.redis.core.ordered.rows import Rows
 from cluster.redis.core.ordered.table import RowTable
 
 APPLIED_ROWS: Final = 1_000
@@ -46,7 +46,7 @@ class StoredLog:
         self.last = self.applied = image.position
         self.committed = image.position.index
         self.entries_bytes = 0
-        self.lent: Rows | None = None
+        self.lent: LentTable | None = None
         self._chunks_applied = 0
         """Of the entry after `applied`."""
         self._entries.clear()
@@ -120,11 +120,11 @@ class StoredLog:
                 return
             self.entries_bytes -= entries.popleft().size_bytes + ENTRY_MEMORY_BYTES
 
-    def lend(self) -> Rows:
+    def lend[T: LentTable](self, view: Callable[[RowTable, UncommittedChanges], T]) -> T:
         """Let this node's leader change the table. All entries must have been applied."""
         assert self.applied == self.last, "a leader continues from the end of its log"
-        self.lent = Rows(self.table, UncommittedChanges())
-        return self.lent
+        self.lent = lent = view(self.table, UncommittedChanges())
+        return lent
 
     def note_committed(self) -> None:
         """Note that this node's leader has committed the last entry."""
@@ -136,7 +136,7 @@ class StoredLog:
     def taking_back(self) -> Iterator[None]:
         """Undo the uncommitted changes of this node's leader, in steps. It may be repeated."""
         if (rows := self.lent) is not None:
-            rows.undo(0)
+            rows.abort()
             yield from rows.uncommitted.undoing(rows.table) if rows.uncommitted else ()
             if self.lent is rows:
                 self.lent = None

@@ -16,7 +16,7 @@ from cluster.redis.core.ordered.log.entries import Image, Position
 from cluster.redis.core.ordered.log.messages import EntryPiece, LogCopy, LogStatus, pieces_of
 from cluster.redis.core.ordered.log.reports import OwnerLag
 from cluster.redis.core.ordered.log.stored import StoredLog
-from cluster.redis.core.ordered.transactions import DIRECT
+from cluster.redis.core.ordered.replicating.ways import DIRECT
 
 LAG_S: Final = 0.05
 """How long entries gather for an owner that no commit waits for, and the least wait for answers."""

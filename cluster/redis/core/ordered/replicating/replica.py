@@ -19,6 +19,7 @@ from cluster.redis.core.ordered.log.entries import (
     Position,
     is_skipped,
 )
+from cluster.redis.core.ordered.log.host import LogHost
 from cluster.redis.core.ordered.log.messages import (
     EntryJoiner,
     LogAppend,
@@ -31,13 +32,11 @@ from cluster.redis.core.ordered.log.messages import (
 from cluster.redis.core.ordered.log.owners import has_majority
 from cluster.redis.core.ordered.log.reports import LogEvent
 from cluster.redis.core.ordered.log.stored import StoredLog
-from cluster.redis.core.ordered.replicating.ways import send_by
+from cluster.redis.core.ordered.replicating.ways import DIRECT, send_by
 from cluster.redis.core.ordered.runtime.flows import Flow
-from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
 from cluster.redis.core.ordered.storing import DatabaseStore, StoreFailedError
 from cluster.redis.core.ordered.table import RowTable
-from cluster.redis.core.ordered.transactions import DIRECT
 
 APPLIED_TOGETHER: Final = 32
 ENTRIES_SHARE: Final = 8
@@ -75,7 +74,7 @@ class LogReplica:
     """
 
     def __init__(
-        self, scheduler: FlowScheduler, host: OrderedHost, database: int, log: StoredLog
+        self, scheduler: FlowScheduler, host: LogHost, database: int, log: StoredLog
     ) -> None:
         self.scheduler: Final = scheduler
         self._host: Final = host
@@ -145,7 +144,7 @@ class LogReplica:
         if log.apply_some():  # all known commits count when a restored member is judged
             self.scheduler.nudge()
         is_well = not (host.is_degraded() or host.memory.is_overrun() or self.disk_failure)
-        abilities = host.may_lead(), is_well, host.has_lua, host.limits.value_max
+        abilities = host.may_lead(), is_well, *host.application.abilities
         term = max(self.promised, log.last.term)
         return LogSurveyed(
             term,
@@ -213,7 +212,7 @@ class LogReplica:
         """Return a copy of the log that is current when the flow ends."""
         log = self.log
         while True:
-            if (rows := log.lent) and (rows.is_held or rows.mark()):
+            if (rows := log.lent) and rows.is_in_transaction:
                 yield from self.scheduler.sleep(TRANSACTION_WAIT_S)
                 continue
             origin, position, table = log.origin, log.applied, log.table.copy()

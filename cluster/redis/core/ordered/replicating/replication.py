@@ -33,6 +33,7 @@ import attrs
 from cluster.core.types import NodeId, Stamp
 from cluster.redis.core.ordered.changes import NO_CHANGE
 from cluster.redis.core.ordered.log.entries import LogEntry, Position
+from cluster.redis.core.ordered.log.host import LogHost
 from cluster.redis.core.ordered.log.messages import (
     EntryPiece,
     LogAppend,
@@ -54,12 +55,10 @@ from cluster.redis.core.ordered.replicating.follower import (
     OutgoingCopy,
 )
 from cluster.redis.core.ordered.replicating.replica import LogReplica
-from cluster.redis.core.ordered.replicating.ways import send_by, ways_to
+from cluster.redis.core.ordered.replicating.ways import DIRECT, send_by, ways_to
 from cluster.redis.core.ordered.runtime.flows import Flow
-from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
 from cluster.redis.core.ordered.storing import REPLACED, DatabaseStore, StoreFailedError
-from cluster.redis.core.ordered.transactions import DIRECT
 
 RACE_EVERY: Final = 100
 """Every so many rounds go to all owners at once, so that a nearer one can become a member."""
@@ -93,7 +92,7 @@ class Replication:
     def __init__(
         self,
         scheduler: FlowScheduler,
-        host: OrderedHost,
+        host: LogHost,
         replica: LogReplica,
         stamp: Stamp,
         registration: Registration,

@@ -11,7 +11,7 @@ commit (5, 12), which lies between (5, 10) and term 8, however long the new log 
 
 If no member is intact, the owner with the latest log leads, and commits may have been lost. That
 needs answers from all members that are still in the ring. If no owner has a log at all, the
-database refuses commands until FLUSHDB.
+application decides how it continues (`LogApplication.rows_after_loss`).
 """
 
 from collections.abc import Callable, Mapping
@@ -22,27 +22,24 @@ import attrs
 from cluster.core.types import NodeId, Stamp
 from cluster.redis.core.ordered.log.disk import refusal_by
 from cluster.redis.core.ordered.log.entries import START, Image, LogGap, Position, is_skipped
+from cluster.redis.core.ordered.log.host import LogHost
 from cluster.redis.core.ordered.log.messages import AskToLead, LogSurvey, LogSurveyed
 from cluster.redis.core.ordered.log.owners import has_majority
 from cluster.redis.core.ordered.log.register import HAS_PAGES, Registration
 from cluster.redis.core.ordered.log.reports import LogEvent
 from cluster.redis.core.ordered.replicating.replica import LogReplica
 from cluster.redis.core.ordered.replicating.replication import Replication
-from cluster.redis.core.ordered.replicating.ways import send_by, ways_to
+from cluster.redis.core.ordered.replicating.ways import DIRECT, send_by, ways_to
 from cluster.redis.core.ordered.runtime.flows import Flow
-from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
 from cluster.redis.core.ordered.storing import REPLACED, DatabaseStore, StoreFailedError
 from cluster.redis.core.ordered.table import RowTable
-from cluster.redis.core.ordered.transactions import DIRECT, Ending, TransactionOutcome
 
 SURVEY_S: Final = 0.1
 SURVEYS_MAX: Final = 10
 """A survey is repeated after this time, until all have answered or the answers suffice."""
 GAPS_MAX: Final = 8
 """So many fit into the smallest register."""
-DAMAGE_ROW: Final = b"\0D"
-"""Exists if the database was lost. Its value says why commands are refused."""
 
 
 @attrs.frozen
@@ -67,17 +64,25 @@ class Candidate:
     rooms: Mapping[NodeId, int]
 
 
+@attrs.frozen
+class Refusal:
+    """Why no node can lead, and whether there is a log for which clients should wait."""
+
+    why: str
+    has_log: bool
+
+
 class CandidateSearch:
     """Finds the `Candidate` for one database.
 
     Attributes:
-        refusal: the outcome of all transactions while owners without disks prevent commits.
+        refusal: set while owners without disks prevent commits.
     """
 
     def __init__(
         self,
         scheduler: FlowScheduler,
-        host: OrderedHost,
+        host: LogHost,
         database: int,
         replica_of: Callable[[int], LogReplica],
     ) -> None:
@@ -88,7 +93,7 @@ class CandidateSearch:
         self._number = 0
         self._answers: dict[NodeId, LogSurveyed] = {}
         self._ways: dict[NodeId, NodeId] = {}
-        self.refusal: TransactionOutcome | None = None
+        self.refusal: Refusal | None = None
 
     def on_surveyed(self, node: NodeId, answer: LogSurveyed, way: NodeId) -> None:
         """Take an owner's answer."""
@@ -169,10 +174,7 @@ class CandidateSearch:
         if is_enough or not refusing:
             return
         why = refusal_by(", ".join(refusing))
-        if registration.term:  # clients should wait for a queue that exists
-            self.refusal = TransactionOutcome(Ending.UNAVAILABLE, [why.encode()])
-        else:
-            self.refusal = TransactionOutcome.refused(why)
+        self.refusal = Refusal(why, has_log=bool(registration.term))
         origins = {each.origin for node, each in answers.items() if node in owners.everyone}
         if not registration.members or len(origins) == 1:
             raise StoreFailedError(why)
@@ -210,7 +212,7 @@ def _intact(registration: Registration, answers: Mapping[NodeId, LogSurveyed]) -
 
 def take_over(
     scheduler: FlowScheduler,
-    host: OrderedHost,
+    host: LogHost,
     replica: LogReplica,
     candidate: Candidate,
     first_rows: RowTable,
@@ -255,17 +257,15 @@ def _gaps_with(new: LogGap, candidate: Candidate) -> tuple[LogGap, ...]:
     return tuple(gaps[-GAPS_MAX:])
 
 
-def _continue_after_loss(
-    host: OrderedHost, replica: LogReplica, registration: Registration
-) -> None:
+def _continue_after_loss(host: LogHost, replica: LogReplica, registration: Registration) -> None:
     if replica.log.origin == registration.origin:
         event = LogEvent.POSSIBLE_LOSS
         text = "no in-sync owner has its rows, so its last commits may be lost"
     else:
         event = LogEvent.LOST
-        text = "all owners have lost its rows: send FLUSHDB, and import a backup"
+        text = f"all owners have lost its rows: {host.application.loss_advice}"
         table = RowTable()
-        table.change({DAMAGE_ROW: f"this database is damaged: {text}".encode()})
+        table.change(host.application.rows_after_loss(text))
         replica.install(Image(registration.origin, Position(registration.term, 0), table))
     host.outbox.log("error", f"ordered database {replica.database}: {text}")
     host.record_event(replica.database, event, host.node)

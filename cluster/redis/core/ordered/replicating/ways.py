@@ -5,23 +5,33 @@ A **way** is the id of that relay, or `DIRECT`. An answer returns by the way of 
 
 from typing import Final
 
-from cluster.core.types import NodeId
-from cluster.redis.core.ordered.log.messages import LogMessage
-from cluster.redis.core.ordered.runtime.host import OrderedHost
-from cluster.redis.core.ordered.transactions import DIRECT, Relayed
+import attrs
 
+from cluster.core.types import NodeId
+from cluster.redis.core.ordered.log.host import LogHost
+from cluster.redis.core.ordered.log.messages import LogMessage
+
+DIRECT: Final = ""
+"""The way to a node without a relay. Any other way is the id of its relay."""
 RELAYS_MAX: Final = 3
 """How many relays are tried at once."""
 
 
-def send_by(
-    host: OrderedHost, way: NodeId, node: NodeId, database: int, message: LogMessage
-) -> None:
+@attrs.frozen
+class Relayed[M]:
+    """A message that travels through a third node."""
+
+    origin: str
+    target: str
+    message: M
+
+
+def send_by(host: LogHost, way: NodeId, node: NodeId, database: int, message: LogMessage) -> None:
     """Send a message to a node."""
     host.outbox.send(way or node, database, Relayed(host.node, node, message) if way else message)
 
 
-def ways_to(host: OrderedHost, node: NodeId) -> list[NodeId]:
+def ways_to(host: LogHost, node: NodeId) -> list[NodeId]:
     """Return the direct way to a node, and some others to try."""
     relays = [each for each in host.reachable if each != node]
     return [DIRECT, *host.rng.sample(relays, min(len(relays), RELAYS_MAX))]

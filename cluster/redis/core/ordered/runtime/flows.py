@@ -5,55 +5,24 @@ and is resumed at that time, or earlier if its scheduler has **news**. So after 
 to check its condition again. Code that changes such a condition has to `nudge` that scheduler.
 """
 
-from collections.abc import Generator, Sequence
-from typing import Any, TypeAlias
+from collections.abc import Generator
+from typing import Any, Protocol
 
-import attrs
-
-from cluster.core.messages.operations import ClientRequest, FailureCode, Refused
+from cluster.core.messages.operations import FailureCode, Refused
 
 
-@attrs.frozen
-class ListKeys:
-    """Asks for the keys of the whole cluster that have a prefix; the reply is `KeysListed`."""
+class FlowRequest(Protocol):
+    """A request to the store, or one that only the application's actor knows."""
 
-    request_id: int
-    deadline: float
-    prefix: bytes
+    @property
+    def request_id(self) -> int:
+        """Its reply has the same id."""
 
-
-@attrs.frozen
-class KeysListed:
-    """The reply to `ListKeys`."""
-
-    request_id: int
-    keys: Sequence[bytes]
+    @property
+    def deadline(self) -> float:
+        """When the flow stops waiting, on the node's clock."""
 
 
-@attrs.frozen
-class RollCall:
-    """Asks which of the transactions with these chains have lost a client; see `Absentees`."""
-
-    request_id: int
-    deadline: float
-    chains: tuple[int, ...]
-
-
-@attrs.frozen
-class Absentees:
-    """The reply to `RollCall`.
-
-    Attributes:
-        request_id: of the roll call.
-        transactions: those of which a client has left, or has lost its right to the command. Each
-            has its chain, and the positions of its clients that are still connected.
-    """
-
-    request_id: int
-    transactions: tuple[tuple[int, frozenset[int]], ...]
-
-
-FlowRequest: TypeAlias = ClientRequest | ListKeys | RollCall
 type Flow[T] = Generator[FlowRequest | float, Any, T]
 
 

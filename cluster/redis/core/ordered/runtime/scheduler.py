@@ -8,17 +8,26 @@ the open requests, and the order in which they run.
 from collections.abc import Callable
 from itertools import count
 from math import inf
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from cluster.core.messages.operations import FailureCode, Refused
 from cluster.redis.core.ordered.runtime.flows import Flow, FlowRequest
-from cluster.redis.core.ordered.runtime.tracing import CommitTracer
 
 LATE_S: Final = 1.0
 """How long after its deadline a reply may still come."""
 PAUSE_S: Final = 0.0005
 PAUSE_SHARE: Final = 0.25
 """After a slice of long work, other work gets that time, and this share of the slice's."""
+
+
+class FlowTracer(Protocol):
+    """Observes the requests of flows."""
+
+    def note_request(self, flow: Flow[None], request: FlowRequest) -> None:
+        """Note a request of a flow."""
+
+    def note_reply(self, flow: Flow[None], reply: Any) -> None:
+        """Note its reply."""
 
 
 class FlowScheduler:
@@ -145,7 +154,7 @@ class NodeScheduler:
         wall_ms: the wall clock at that time.
     """
 
-    def __init__(self, clock: Callable[[], float], timeout_s: float, tracer: CommitTracer) -> None:
+    def __init__(self, clock: Callable[[], float], timeout_s: float, tracer: FlowTracer) -> None:
         self.clock: Final = clock
         self._timeout_s: Final = timeout_s
         self._tracer: Final = tracer
@@ -174,7 +183,7 @@ class NodeScheduler:
         self.wall_ms = wall_ms
 
     def take_requests(self) -> list[FlowRequest]:
-        """Remove and return the requests of the flows, for the store and the Redis port."""
+        """Remove and return the requests of the flows."""
         requests = self._requests
         self._requests = []
         return requests
