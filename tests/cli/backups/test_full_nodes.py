@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from actors.testing import virtual
-from cluster.redis.core.ordered.log.messages import MARK, message_in
+from cluster.core.log.messages import MARK, message_in
 from cluster.redis.core.ordered.transactions import Ending, Transaction
 from cluster.redis.messages import RunTransaction
 from tests.cli.backups.test_backup import run

@@ -11,7 +11,7 @@ from tests.cli.backups.test_backup import run
 from tests.cli.backups.test_ordered import call
 from tests.cluster.kit.memory_cluster import memory_cluster
 from tests.management.test_ordered_logs import decisions, finding
-from tests.redis.ordered.files.owner import SERIES
+from tests.services.log_files.owner import SERIES
 
 pytestmark = pytest.mark.slow
 

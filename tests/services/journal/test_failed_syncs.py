@@ -15,8 +15,8 @@ from cluster.errors import ClusterError, ConfigError
 from cluster.services.journal.appender import FileAppender
 from cluster.services.journal.files import Directory
 from tests.cluster.kit.memory_cluster import empty_cluster
-from tests.redis.ordered.files import owner as logs
 from tests.services.journal.test_loading import example, load, records
+from tests.services.log_files import owner as logs
 
 
 class Medium:

@@ -4,7 +4,7 @@ from typing import Final
 
 import attrs
 
-from cluster.redis.core.ordered.table import Changes
+from cluster.core.log.table import Changes
 
 DAMAGE_ROW: Final = b"\0D"
 """Exists if the database was lost. Its value says why commands are refused."""

@@ -1,1 +1,0 @@
-"""Replicates the log of an ordered database. `replication` describes the protocol."""

@@ -1,0 +1,115 @@
+"""Damaged files never load as a wrong log, and never crash the reader."""
+
+import random
+
+import pytest
+import trio
+
+from actors.testing import virtual
+from cluster.core.journal.frames import START, framed, frames_in
+from cluster.errors import ConfigError
+from cluster.journal import described_log
+from cluster.services.journal.memory_files import MemoryFiles
+from cluster.services.log_files import contents
+from tests.fuzz.changes import spoilt
+from tests.services.log_files.owner import EMPTY, SERIES, load, state_of
+from tests.services.log_files.test_writer import owner_on
+
+
+async def two_segments():
+    """Return the segments of a log in the middle of a compaction, and its state."""
+    disk = MemoryFiles(latency_s=0.0001)
+    for count in 6, 1:
+        async with owner_on(disk) as owner:
+            for _ in range(count):
+                owner.commit()
+                await owner.saved()
+            await owner.writer.finish()
+    files = disk.series(SERIES)
+    assert owner.series.chain == [1, 2]
+    return {number: await files.read(number) for number in (1, 2)}, state_of(owner.log)
+
+
+async def loaded(segments, node="n1"):
+    disk = MemoryFiles()
+    for number, data in segments.items():
+        await disk.series(SERIES).create(number, data)
+    series, warnings = await load(disk, node)
+    if warnings:
+        assert [*series.files.aside] == [(number, "damaged") for number in sorted(segments)]
+        assert (state_of(series.log), await series.files.sizes()) == (EMPTY, [])
+    return None if warnings else state_of(series.log)
+
+
+@virtual()
+async def test_a_changed_byte_quarantines_the_log_unless_it_is_in_the_last_write():
+    segments, state = await two_segments()
+    last_write = [*frames_in(segments[2])][-1].synced
+    for number, data in segments.items():
+        for at in (0, *range(len(START), len(data), 37)):
+            found = await loaded(
+                segments | {number: data[:at] + bytes([~data[at] & 255]) + data[at + 1 :]}
+            )
+            assert found == (state if (number, at) >= (2, last_write) else None)
+
+
+@virtual()
+async def test_a_missing_or_truncated_segment_quarantines_the_log():
+    segments, _ = await two_segments()
+    assert await loaded({2: segments[2]}) is None
+    for frame in [*frames_in(segments[1])][:-1]:
+        assert await loaded(segments | {1: segments[1][: frame.end]}) is None
+
+
+@pytest.mark.parametrize("cases", [60, pytest.param(5000, marks=pytest.mark.nightly)])
+@virtual()
+async def test_nonsense_with_valid_checksums_crashes_nothing(cases):
+    segments, _ = await two_segments()
+    refused = 0
+    for rng in map(random.Random, range(cases)):
+        number = rng.choice((1, 2))
+        frames = [each.content for each in frames_in(segments[number])]
+        at = rng.randrange(1, len(frames))
+        frames[at] = spoilt(rng, frames[at], frames)
+        data = START + b"".join(framed(each, 0) for each in frames)
+        assert [*described_log(data, keys=True)]
+        disk = MemoryFiles()
+        for each in range(1, number + 1):
+            await disk.series(SERIES).create(each, data if each == number else segments[each])
+        refused += bool((await load(disk))[1])
+    assert 0 < refused < cases
+
+
+@virtual()
+async def test_files_of_another_node_or_a_later_release_refuse_the_start(monkeypatch):
+    segments, _ = await two_segments()
+    with pytest.raises(
+        ConfigError, match="ordered-16-0000000001 belongs to database 16 of node n1"
+    ):
+        await loaded(segments, "n2")
+    monkeypatch.setattr(contents, "FORMAT", 0)
+    with pytest.raises(
+        ConfigError, match="it has format 1, and this release reads formats up to 0"
+    ):
+        await loaded(segments)
+
+
+@virtual()
+async def test_the_loaded_end_is_made_durable():
+    disk = MemoryFiles(latency_s=0.001)
+    async with owner_on(disk) as owner:
+        owner.commit()
+        await trio.sleep(0.0015)  # the process ends between the write and its sync
+    series, _ = await load(disk)
+    assert series.log.last == owner.log.last != owner.reported
+    for rng in map(random.Random, range(5)):
+        assert (await load(disk.after_crash(rng)))[0].log.last == owner.log.last
+
+
+@virtual()
+async def test_a_segment_is_described():
+    segments, (_, last, _) = await two_segments()
+    first, *entries, summary = described_log(segments[2], keys=True)
+    assert first.startswith("segment 2 of node n1, cluster c, ordered database 16, origin 1,")
+    assert entries[-1].startswith(f"term {last.term}, commit {last.index}: ")
+    assert summary.endswith("an incomplete image, 0 unreadable bytes at the end")

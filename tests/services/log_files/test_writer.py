@@ -1,0 +1,174 @@
+"""Compaction, limits, failures and quarantine of a log's files."""
+
+import errno
+import random
+import shutil
+from contextlib import asynccontextmanager, closing
+
+import msgpack
+import trio
+
+from actors.testing import virtual
+from cluster.services.journal.files import Directory
+from cluster.services.journal.memory_files import MemoryFiles
+from cluster.services.log_files import writer
+from cluster.services.log_files.writer import CHECK_S, SMALL_LIMITS, WriterLimits
+from tests.services.log_files.owner import EMPTY, SERIES, Owner, load, state_of
+
+
+@asynccontextmanager
+async def owner_on(disk, limits=SMALL_LIMITS):
+    """Run an owner whose log is saved."""
+    series, warnings = await load(disk)
+    assert not warnings
+    async with Owner(series, random.Random(1), limits).running() as owner:
+        if not owner.log.origin:
+            owner.copy()
+        await owner.saved()
+        yield owner
+
+
+async def restarted(disk):
+    series, warnings = await load(disk.after_crash(random.Random(1)))
+    assert not warnings
+    return state_of(series.log)
+
+
+def row(key, size):
+    return msgpack.packb({key: bytes(size)})
+
+
+@virtual()
+async def test_commits_do_not_wait_for_the_image_after_a_restart():
+    disk = MemoryFiles(latency_s=0.0001)
+    async with owner_on(disk):
+        pass
+    async with owner_on(disk) as owner:
+        owner.commit()
+        await owner.saved()
+        assert owner.series.chain == [1, 2], "the image is incomplete"
+        assert await restarted(disk) == state_of(owner.log)
+        await trio.sleep(1)
+        assert [number for number, _ in await disk.series(SERIES).sizes()] == [2]
+
+
+@virtual(horizon_s=1000)
+async def test_small_commits_write_little_and_the_files_stay_bounded():
+    disk, sizes = MemoryFiles(), []
+    async with owner_on(disk, WriterLimits(segment_bytes=50_000)) as owner:
+        for number in range(600):
+            owner.commit([row(b"session %d" % (number % 50), 400)])
+            await owner.saved()
+            sizes.append(owner.series.size_bytes)
+        written = owner.registry.find("hypercache_dist_journal_written_bytes_total").labels().value
+        assert owner.series.last > 3
+        assert max(sizes) < 4.2 * owner.log.table.memory_bytes
+        assert written / 600 < 1.6 * (400 + 50)
+
+
+@virtual()
+async def test_a_large_uncommitted_entry_is_not_compacted_again_and_again():
+    async with owner_on(MemoryFiles()) as owner:
+        owner.commit([row(b"%d" % number, 1000) for number in range(30)])
+        await trio.sleep(3 * CHECK_S)
+        assert owner.series.chain == [2]
+
+
+@virtual()
+async def test_a_hung_disk_has_a_bounded_queue_and_then_saves_an_image():
+    disk = MemoryFiles()
+    async with owner_on(disk) as owner:
+        reported, end = owner.reported, disk.break_down(1000, 0)
+        for _ in range(100):
+            owner.commit([row(b"key", 100)])
+            await trio.sleep(0.01)
+        assert (owner.writer._current, owner.writer._next) == (None, None)
+        assert owner.reported == reported
+        end()
+        await owner.saved()
+        assert await restarted(disk) == state_of(owner.log)
+
+
+@virtual()
+async def test_a_large_copy_is_saved_although_commits_arrive_in_bursts():
+    limits = WriterLimits(portion_bytes=200, queued_bytes=6000)
+    async with owner_on(MemoryFiles(latency_s=0.001), limits) as owner:
+        owner.copy(rows={b"%d" % number: bytes(1000) for number in range(120)})
+        for _ in range(20):
+            for _ in range(4):
+                owner.commit([row(b"key", 2500)])
+            await trio.sleep(0.02)
+        assert owner.reported == owner.log.last
+        assert owner.series.chain == [2], "the image was begun again"
+
+
+@virtual()
+async def test_a_full_disk_gets_its_space_back_and_is_tried_with_pauses():
+    disk = MemoryFiles()
+    async with owner_on(disk) as owner:
+        files = disk.series(SERIES)
+        before, end = await files.sizes(), disk.break_down(0, errno.ENOSPC)
+        owner.commit()
+        await trio.sleep(10)
+        assert (owner.writer.failure, await files.sizes()) == ("No space left on device", before)
+        assert 4 < len(owner.lines) < 10
+        assert "free space on the disk of n1" in owner.lines[0][1]
+        end()
+        await owner.saved()
+        assert owner.lines[-1][0] == "info"
+        assert await restarted(disk) == state_of(owner.log)
+
+
+@virtual()
+async def test_an_idle_log_is_saved_again_after_its_files_are_lost():
+    disk = MemoryFiles()
+    async with owner_on(disk) as owner:
+        await trio.sleep(2 * CHECK_S)
+        disk.lose()
+        await trio.sleep(CHECK_S + 1)
+        assert await restarted(disk) == state_of(owner.log)
+
+
+@virtual()
+async def test_only_a_log_of_another_origin_is_kept_and_a_deleted_one_is_gone():
+    disk = MemoryFiles()
+    async with owner_on(disk) as owner:
+        for origin in None, 77:
+            owner.copy(origin)
+            await owner.saved()
+        owner.delete()
+        await trio.sleep(1)
+        assert [*disk.series(SERIES).aside] == [(2, "old")]
+        assert owner.series.state("n1").quarantined_bytes == await disk.quarantined_bytes()
+        assert await restarted(disk) == EMPTY
+    async with owner_on(disk) as owner:
+        assert owner.series.chain == [3], "no name of a quarantined file is used again"
+
+
+@virtual()
+async def test_an_appender_that_cannot_be_made_is_a_failure(monkeypatch):
+    def refuse(*_, **__):
+        monkeypatch.undo()
+        raise OSError(errno.EMFILE, "Too many open files")
+
+    monkeypatch.setattr(MemoryFiles, "appender", refuse)
+    async with owner_on(MemoryFiles()) as owner:
+        assert "raise the open file limit" in owner.lines[0][1]
+
+
+async def test_real_files_are_private_and_saved_again_in_a_new_directory(tmp_path, monkeypatch):
+    monkeypatch.setattr(writer, "AGAIN", type(writer.AGAIN)(0.01, 0.01))
+    path = tmp_path / "n1"
+    with closing(Directory(str(path))) as directory:
+        async with owner_on(directory) as owner:
+            shutil.rmtree(path)
+            owner.commit()
+            await owner.writer.finish()
+            assert owner.writer.failure == "the directory was deleted or moved"
+            path.mkdir()
+            await owner.saved()
+            await owner.writer.finish()
+        (file,) = path.glob("ordered-16-??????????")
+        assert file.stat().st_mode & 0o777 == 0o600
+        series, warnings = await load(directory)
+    assert (state_of(series.log), warnings) == (state_of(owner.log), [])
