@@ -113,6 +113,10 @@ class Decision(enum.Enum):
     )
     HAS_LOST_DATABASE = "has_lost_database", Term("finds no owner with the rows of database {}")
     CONVERTS_DATABASE = "converts_database", Term("converts the pages of database {} to a log")
+    FINDS_DIFFERENT_ROWS = (
+        "finds_different_rows",
+        Term("finds different rows of database {}", "on"),
+    )
     # Transfers and recovery
     PULL_STARTED = "begins_to_pull_partitions", Term("begins to pull partitions")
     CHECK_STARTED = "begins_to_check_partitions", Term("begins to check partitions that it keeps")
