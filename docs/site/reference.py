@@ -52,7 +52,7 @@ PROTOCOL_METRICS = re.compile(
     r"|local_health|probe|refutations|suspicions|introductions|rings_refused|popular_keys|markers"
     r"|expired_purged|registers|second_rounds|hint_partitions|stray|step|resp_resent"
     r"|repair_(?!gap|divergent)|transfer_(?!left)"
-    r"|ordered_(large|memory|record|relayed|repeats|rounds|script_digests|script_misses|slices))"
+    r"|ordered_(large|memory|record|relayed|repeats|rounds|slices))"
 )
 """Metrics for debugging the protocols, which the reference only names."""
 COUNTED = (

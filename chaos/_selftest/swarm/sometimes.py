@@ -57,8 +57,6 @@ RARE_PATHS: Final[Mapping[str, str]] = {
     "hypercache_dist_ordered_takeovers_total": "a node becomes the leader of an ordered database",
     "hypercache_dist_ordered_repeats_total": "a leader answers a batch that was executed before",
     "hypercache_dist_ordered_large_answers_total": "a large answer travels ahead of its commit",
-    "hypercache_dist_ordered_script_digests_total": "a script travels without its source",
-    "hypercache_dist_ordered_script_misses_total": "a leader has evicted the source of a script",
     "hypercache_dist_ordered_refused_full_total": "an ordered database has no room",
     "hypercache_dist_ordered_events_total": "a leader sends keyspace events",
     "hypercache_dist_resp_event_subscribers_cut_off_total": "keyspace events may be missing",
