@@ -58,18 +58,11 @@ class FileAppender:
     Args:
         open_segment: opens a segment with `open_synced`, in the thread; returns it and its path.
         note_took: called with the duration of each append, also of a failed one.
-        is_sparse: whether to extend the file with a hole instead of writing zeros. That halves the
-            bytes written, but the first append to each block of the file system saves metadata.
     """
 
     def __init__(
-        self,
-        open_segment: Callable[[int], tuple[int, str]],
-        note_took: Callable[[float], None],
-        *,
-        is_sparse: bool = False,
+        self, open_segment: Callable[[int], tuple[int, str]], note_took: Callable[[float], None]
     ) -> None:
-        self._is_sparse: Final = is_sparse
         self._open_segment: Final = open_segment
         self._note_took: Final = note_took
         self._begins, self._signal_begin = os.pipe()
@@ -124,10 +117,7 @@ class FileAppender:
         content = append.content
         if (end := append.at + len(content)) > self._size:
             self._size = end + -end % ALLOCATED_BYTES
-            if self._is_sparse:
-                os.ftruncate(self._file, self._size)
-            else:
-                content += bytes(self._size - end)
+            content += bytes(self._size - end)
         write_synced(self._file, content, append.at)
 
     def _is_in_place(self) -> bool:

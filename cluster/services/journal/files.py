@@ -72,8 +72,8 @@ class JournalFiles(Protocol):
     async def create(self, number: int, content: bytes) -> None:
         """Begin a segment, and sync it with its name; one of this number is replaced."""
 
-    def appender(self, *, is_sparse: bool = False) -> Appender:
-        """Return a new appender for the segments, which the caller closes; see `FileAppender`."""
+    def appender(self) -> Appender:
+        """Return a new appender for the segments, which the caller closes."""
 
     async def rewrite(self, number: int, start: int) -> None:
         """Write a segment again from an offset on, and sync it; from 0, its name too."""
@@ -202,9 +202,9 @@ class Directory:
             beside.unlink(missing_ok=True)
         self._sync_names()
 
-    def appender(self, *, is_sparse: bool = False) -> Appender:
+    def appender(self) -> Appender:
         """Return a new appender for the segments, which the caller closes."""
-        return FileAppender(self._open_segment, self._note_took, is_sparse=is_sparse)
+        return FileAppender(self._open_segment, self._note_took)
 
     def _open_segment(self, number: int) -> tuple[int, str]:
         self._lock.confirm()

@@ -205,7 +205,7 @@ class MemoryFiles:
         if failure:  # though it has ended meanwhile
             raise OSError(failure, os.strerror(failure))
 
-    def appender(self, *, is_sparse: bool = False) -> Appender:  # noqa: ARG002 - holes read as zeros
+    def appender(self) -> Appender:
         """Return a new appender for the segments."""
         return _MemoryAppender(self)
 

@@ -114,8 +114,8 @@ class LastingDirectory(Directory):
 
     crashes = 0
 
-    def appender(self, **options):
-        return BlockingAppender(self._open_segment, self._note_took, **options)
+    def appender(self):
+        return BlockingAppender(self._open_segment, self._note_took)
 
     def after_crash(self, _rng):
         return self
