@@ -14,6 +14,7 @@ _REMEDIES: Final[dict[int | None, str]] = {
     errno.EPERM: _GIVE_ACCESS,
     errno.EMFILE: "raise the open file limit of {} (ulimit -n)",
     errno.ENFILE: "raise the open file limit of the machine of {} (fs.file-max)",
+    errno.EAGAIN: "raise the thread limit of {} (ulimit -u, TasksMax, or the pod's PID limit)",
     errno.ENOTDIR: "put the --data-dir of {} back, or create it again (mkdir)",
     errno.ENOTEMPTY: "put the previous --data-dir of {} back, or empty the new one",
     errno.EBUSY: "stop the other process, or give {} a directory of its own",

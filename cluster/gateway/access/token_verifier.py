@@ -111,9 +111,12 @@ async def whose_token(
     if limiter is None:
         return _ask(verifier, token)
     with trio.move_on_after(VERIFY_TIMEOUT_S):
-        return await trio.to_thread.run_sync(
-            _ask, verifier, token, abandon_on_cancel=True, limiter=limiter
-        )
+        try:
+            return await trio.to_thread.run_sync(
+                _ask, verifier, token, abandon_on_cancel=True, limiter=limiter
+            )
+        except RuntimeError as error:  # no thread can be started
+            raise VerifierFailed(f"was not called: {error}") from None
     raise VerifierFailed(f"did not return within {VERIFY_TIMEOUT_S:g} s")
 
 

@@ -117,7 +117,7 @@ async def addresses_of(address: str) -> list[str]:
     host, port = parse_address(address)
     try:
         found = await trio.socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-    except OSError, UnicodeError:
+    except OSError, UnicodeError, RuntimeError:  # RuntimeError: no thread can be started
         return []
     by_family = {socket.AF_INET: set[str](), socket.AF_INET6: set[str]()}
     for family, *_, (ip, *_) in found:

@@ -23,7 +23,10 @@ def as_coroutine[T](function: Callable[[Callable[[Any], None]], T]) -> Generator
             raise GeneratorExit
 
     thread = Thread(target=lambda: yielded.put(outcome.capture(function, pause)), daemon=True)
-    thread.start()
+    try:
+        thread.start()
+    except RuntimeError:  # no more threads can be started, so it runs without pauses
+        return function(lambda _value: None)
     try:
         while not isinstance(value := yielded.get(), outcome.Outcome):
             yield value

@@ -14,8 +14,8 @@ wake the other thread while the GIL is held, only to let it sleep again.
 import errno
 import os
 import time
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from typing import Final, Protocol
 
 import attrs
@@ -28,6 +28,15 @@ OPEN_S: Final = 1.0
 """How long a segment stays open. Opening it again also confirms the lock of its directory."""
 
 _WRITE, _STOP = b"w", b"s"
+
+
+@contextmanager
+def needing_a_thread() -> Iterator[None]:
+    """Raise `OSError` if a thread cannot start, so that this counts as a failure of the disk."""
+    try:
+        yield
+    except RuntimeError as error:
+        raise OSError(errno.EAGAIN, str(error)) from error
 
 
 @attrs.frozen
@@ -49,11 +58,13 @@ class Appender(Protocol):
         """Wait until the next append is on the disk. Returns its seconds, or raises `OSError`."""
 
     def close(self) -> None:
-        """Abandon the current append, if any."""
+        """Abandon the current append. `ended` is not called again, and `begin` writes nothing."""
 
 
 class FileAppender:
     """An `Appender` for files. A disk that hangs holds only its thread, which is a daemon.
+
+    The first append starts the thread. If that is impossible, it fails, and the next tries again.
 
     Args:
         open_segment: opens a segment with `open_synced`, in the thread; returns it and its path.
@@ -65,8 +76,9 @@ class FileAppender:
     ) -> None:
         self._open_segment: Final = open_segment
         self._note_took: Final = note_took
-        self._begins, self._signal_begin = os.pipe()
-        self._ends, self._signal_end = os.pipe()
+        self._has_thread = False
+        """Whether the pipes may be used. The thread closes them when it stops."""
+        self._wants_thread = trio.Event()
         self._append: Append | None = None
         self._error: Exception | None = None
         self._took_s = self._open_until = 0.0
@@ -74,15 +86,22 @@ class FileAppender:
         """The open segment; 0: there is none. It and the attributes below belong to the thread."""
         self._file = self._inode = self._size = 0
         self._path = ""
-        trio.lowlevel.start_thread_soon(self._run, lambda outcome: outcome.unwrap(), "journal")
 
     def begin(self, append: Append) -> None:
         """See `Appender`."""
         self._append = append
-        os.write(self._signal_begin, _WRITE)
+        if self._has_thread:
+            os.write(self._signal_begin, _WRITE)
+        else:
+            self._wants_thread.set()
 
     async def ended(self) -> float:
         """See `Appender`."""
+        if not self._has_thread:
+            await self._wants_thread.wait()
+            self._wants_thread = trio.Event()
+            self._start_thread()
+            os.write(self._signal_begin, _WRITE)
         await trio.lowlevel.wait_readable(self._ends)
         os.read(self._ends, 1)
         self._note_took(self._took_s)
@@ -92,7 +111,16 @@ class FileAppender:
 
     def close(self) -> None:
         """See `Appender`."""
-        os.write(self._signal_begin, _STOP)
+        if self._has_thread:
+            self._has_thread = False
+            os.write(self._signal_begin, _STOP)
+
+    def _start_thread(self) -> None:
+        with ExitStack() as pipes, needing_a_thread():
+            self._begins, self._signal_begin = _pipe(pipes)
+            self._ends, self._signal_end = _pipe(pipes)
+            trio.lowlevel.start_thread_soon(self._run, lambda outcome: outcome.unwrap(), "journal")
+            self._pipes, self._has_thread = pipes.pop_all(), True
 
     def _run(self) -> None:
         while os.read(self._begins, 1) == _WRITE:
@@ -105,8 +133,7 @@ class FileAppender:
             self._took_s = time.perf_counter() - began
             os.write(self._signal_end, _WRITE)
         self._close_file()
-        for each in (self._begins, self._signal_begin, self._ends, self._signal_end):
-            os.close(each)
+        self._pipes.close()
 
     def _write(self, now: float) -> None:
         append, self._append = self._append, None
@@ -142,3 +169,11 @@ class FileAppender:
             self._number = 0
             with suppress(OSError):  # each write has reported its own result
                 os.close(self._file)
+
+
+def _pipe(stack: ExitStack) -> tuple[int, int]:
+    """Return the ends of a new pipe, which are closed with the stack."""
+    ends = os.pipe()
+    for each in ends:
+        stack.callback(os.close, each)
+    return ends

@@ -18,7 +18,7 @@ import trio
 from cluster.core.journal.disk_errors import disk_remedy
 from cluster.core.journal.frames import Stored
 from cluster.errors import ConfigError
-from cluster.services.journal.appender import Appender, FileAppender
+from cluster.services.journal.appender import Appender, FileAppender, needing_a_thread
 from cluster.services.journal.directory_lock import SEGMENT_NAME, DirectoryLock
 from cluster.services.journal.new_directory import create_directory
 from cluster.services.journal.paged_file import PIECE_BYTES, PagedFile
@@ -141,7 +141,8 @@ class Directory:
 
     async def check_in_place(self) -> None:
         """Raise if the directory was deleted or replaced. Other methods would use a new one."""
-        await trio.to_thread.run_sync(self._lock.check_in_place, abandon_on_cancel=True)
+        with needing_a_thread():
+            await trio.to_thread.run_sync(self._lock.check_in_place, abandon_on_cancel=True)
 
     def _sizes(self) -> list[tuple[int, int]]:
         found = ((SEGMENT_NAME.fullmatch(name), size) for name, size in self._files())
@@ -260,7 +261,8 @@ class Directory:
         So a disk that hangs does not keep the process from ending. Late writes of such a thread do
         no harm: the next segment records how much of this one counts.
         """
-        return await trio.to_thread.run_sync(self._timed, work, abandon_on_cancel=True)
+        with needing_a_thread():
+            return await trio.to_thread.run_sync(self._timed, work, abandon_on_cancel=True)
 
     def _timed[T](self, work: Callable[[], T]) -> T:
         began = time.perf_counter()  # not the environment's clock: this only measures a duration

@@ -271,4 +271,4 @@ class _MemoryAppender:
         return files.disk_s - before_s
 
     def close(self) -> None:
-        self._begun.close()
+        """Do nothing: only `ended` writes."""

@@ -105,9 +105,12 @@ class SeedPoller(Behaviour[SeedPollerMessage]):
         if self._threads is None:
             return _answer_of(self._source, own)
         with trio.move_on_after(ANSWER_TIMEOUT_S):
-            return await trio.to_thread.run_sync(
-                _answer_of, self._source, own, abandon_on_cancel=True, limiter=self._threads
-            )
+            try:
+                return await trio.to_thread.run_sync(
+                    _answer_of, self._source, own, abandon_on_cancel=True, limiter=self._threads
+                )
+            except RuntimeError as error:  # no thread can be started
+                return _Failure(f"was not called: {error}")
         return _Failure(f"did not return within {ANSWER_TIMEOUT_S:g} s")
 
     def _on_answer(self, ctx: _Context, answer: SeedsFound | _Failure) -> None:

@@ -18,6 +18,7 @@ from cluster.services.messages.peers import SeedsFound
 from cluster.services.peers import seed_poller
 from tests.cli.kit.simulated_shell import SimulatedShell
 from tests.cluster.kit.memory_cluster import ALL, QUIET, empty_cluster
+from tests.kit.threads import refuse_a_thread
 from tests.kit.transports import Unprintable
 from tests.services.context import context_of
 
@@ -111,9 +112,8 @@ def test_an_address_that_is_no_longer_named_is_no_longer_dialled():
     assert members.set_found_seeds([]).hang_up == ("a:1",)
 
 
-async def test_a_call_that_hangs_is_left_behind(answer, mock_clock):
-    called, may_return, log, peers = threading.Event(), threading.Event(), [], Probe()
-    answer(lambda _: called.set() or may_return.wait(60))
+def poller_with_threads(peers, log):
+    """Return an actor system with a seed poller that calls the source in threads."""
 
     async def own():
         return "n1:1"
@@ -122,7 +122,26 @@ async def test_a_call_that_hangs_is_left_behind(answer, mock_clock):
     tree = SupervisorSpec("", (peers.spec("peers"), poller))
     system = ActorSystem("n1", tree, rng=random.Random(1))
     context = context_of(system.ref, RealEnvironment(1, None), log=log)
-    async with running(system):
+    return system
+
+
+async def test_a_lack_of_threads_is_a_failure_of_the_source(answer, mock_clock, monkeypatch):
+    log, peers = [], Probe()
+    answer(lambda _: ["n2:1"])
+    refuse_a_thread(monkeypatch)
+    async with running(poller_with_threads(peers, log)):
+        await trio.testing.wait_all_tasks_blocked()
+        mock_clock.jump(seed_poller.AT_ONCE_S)
+        await trio.testing.wait_all_tasks_blocked()
+        assert "Registry.seeds was not called: can't start new thread" in log[0][1]
+        mock_clock.jump(2)
+        assert await peers.wait_count(1) == [SeedsFound(("n2:1",))]
+
+
+async def test_a_call_that_hangs_is_left_behind(answer, mock_clock):
+    called, may_return, log, peers = threading.Event(), threading.Event(), [], Probe()
+    answer(lambda _: called.set() or may_return.wait(60))
+    async with running(poller_with_threads(peers, log)):
         assert await trio.to_thread.run_sync(called.wait, 60)
         answer(lambda _: ["n2:1"])
         mock_clock.jump(seed_poller.ANSWER_TIMEOUT_S)

@@ -10,6 +10,7 @@ import trio
 from cluster.core.identity.rules import VerifierRule
 from cluster.errors import ConfigError
 from cluster.gateway.access.token_verifier import VerifierFailed, make_verifier, whose_token
+from tests.kit.threads import refuse_a_thread
 from tests.kit.transports import Unprintable
 
 
@@ -32,6 +33,12 @@ async def test_a_verifier_cannot_end_the_node(error):
             await whose_token(Fails(error), "secret", limiter)
         line = Fails.verify.__code__.co_firstlineno + 1
         assert failed.value.for_log == f"{failed.value} in verify (test_token_verifier.py:{line})"
+
+
+async def test_a_lack_of_threads_is_a_failure(monkeypatch):
+    refuse_a_thread(monkeypatch)
+    with pytest.raises(VerifierFailed, match="was not called: can't start new thread"):
+        await whose_token(Fails(ValueError), "secret", trio.CapacityLimiter(1))
 
 
 async def test_an_invalid_answer_is_described_without_the_token():

@@ -6,6 +6,7 @@ import pytest
 import trio
 
 from cluster.net.tcp.dns import addresses_of, is_name
+from tests.kit.threads import refuse_a_thread
 
 
 @pytest.mark.parametrize(
@@ -19,6 +20,12 @@ def test_names_are_told_from_addresses(address, name):
 async def test_a_name_that_no_resolver_takes_stands_for_nothing():
     """A part of a host name has at most 63 characters."""
     assert await addresses_of("n" * 64 + ".example:7946") == []
+
+
+async def test_a_name_is_unknown_while_no_thread_can_start(monkeypatch):
+    refuse_a_thread(monkeypatch)
+    assert await addresses_of("localhost:7946") == []
+    assert await addresses_of("localhost:7946") == ["localhost:7946"]
 
 
 @pytest.mark.parametrize(

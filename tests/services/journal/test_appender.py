@@ -4,7 +4,7 @@ import errno
 import fcntl
 import os
 import threading
-from contextlib import closing
+from contextlib import ExitStack, closing
 
 import pytest
 import trio
@@ -12,6 +12,8 @@ import trio
 from cluster.core.journal.frames import ALLOCATED_BYTES
 from cluster.services.journal.appender import Append
 from cluster.services.journal.files import Directory
+from cluster.services.journal.memory_files import MemoryFiles
+from tests.kit.threads import refuse_a_thread
 
 
 @pytest.fixture
@@ -111,3 +113,82 @@ async def test_a_write_that_hangs_is_abandoned(directory, monkeypatch):
         await appender.ended()
     release.set()
     assert scope.cancelled_caught
+
+
+@pytest.fixture
+def pipes(monkeypatch):
+    """The descriptors of all pipes that were made."""
+
+    def pipe(real=os.pipe):
+        made.extend(ends := real())
+        return ends
+
+    made = []
+    monkeypatch.setattr(os, "pipe", pipe)
+    return made
+
+
+def is_open(descriptor):
+    try:
+        os.fstat(descriptor)
+    except OSError:
+        return False
+    return True
+
+
+async def test_a_closed_appender_leaves_reused_descriptors_alone(directory, segment, pipes):
+    with closing(directory.appender()) as appender:
+        appender.begin(Append(1, 1, b"b"))
+        await appender.ended()
+    with trio.fail_after(30):
+        while any(map(is_open, pipes)):  # noqa: ASYNC110 - its thread closes them
+            await trio.sleep(0.001)
+    other = segment.with_name("other")
+    with ExitStack() as files:
+        while files.enter_context(other.open("ab")).fileno() < max(pipes):
+            pass
+        appender.begin(Append(1, 2, b"c"))
+        appender.close()
+    assert (other.read_bytes(), segment.read_bytes().rstrip(b"\0")) == (b"", b"ab")
+
+
+@pytest.mark.parametrize("code", [errno.EMFILE, errno.EAGAIN], ids=["second pipe", "thread"])
+async def test_an_append_that_cannot_start_leaks_nothing_and_the_next_works(
+    directory, segment, pipes, monkeypatch, code
+):
+    def only_one_pipe(pipe=os.pipe):
+        if pipes:
+            raise OSError(errno.EMFILE, "Too many open files")
+        return pipe()
+
+    with monkeypatch.context() as patched:
+        if code == errno.EMFILE:
+            patched.setattr(os, "pipe", only_one_pipe)
+        else:
+            refuse_a_thread(patched)
+        appender = directory.appender()
+        appender.begin(Append(1, 1, b"b"))
+        with pytest.raises(OSError, check=lambda error: error.errno == code):
+            await appender.ended()
+    assert pipes
+    assert not any(map(is_open, pipes))
+    with closing(appender):
+        appender.begin(Append(1, 1, b"B"))
+        await appender.ended()
+    assert segment.read_bytes().rstrip(b"\0") == b"aB"
+
+
+async def test_other_accesses_also_report_a_lack_of_threads_as_a_failure(directory, monkeypatch):
+    for access in directory.sizes, directory.check_in_place:
+        refuse_a_thread(monkeypatch)
+        with pytest.raises(BlockingIOError, match="can't start new thread"):
+            await access()
+
+
+async def test_a_simulated_appender_ignores_an_append_after_it_was_closed():
+    files = MemoryFiles()
+    await files.create(1, b"a")
+    appender = files.appender()
+    appender.close()
+    appender.begin(Append(1, 1, b"b"))
+    assert await files.read(1) == b"a"

@@ -103,6 +103,8 @@ class BlockingAppender(FileAppender):
     """Waits for its thread, so that no virtual time passes meanwhile."""
 
     def begin(self, append):
+        if not self._has_thread:
+            self._start_thread()
         super().begin(append)
         ends = select.poll()
         ends.register(self._ends, select.POLLIN)

@@ -6,6 +6,7 @@ import shutil
 from contextlib import asynccontextmanager, closing
 
 import msgpack
+import pytest
 import trio
 
 from actors.testing import virtual
@@ -13,6 +14,7 @@ from cluster.services.journal.files import Directory
 from cluster.services.journal.memory_files import MemoryFiles
 from cluster.services.log_files import writer
 from cluster.services.log_files.writer import CHECK_S, SMALL_LIMITS, WriterLimits
+from tests.kit.threads import refuse_a_thread
 from tests.services.log_files.owner import EMPTY, SERIES, Owner, load, state_of
 
 
@@ -145,15 +147,19 @@ async def test_only_a_log_of_another_origin_is_kept_and_a_deleted_one_is_gone():
         assert owner.series.chain == [3], "no name of a quarantined file is used again"
 
 
-@virtual()
-async def test_an_appender_that_cannot_be_made_is_a_failure(monkeypatch):
-    def refuse(*_, **__):
-        monkeypatch.undo()
-        raise OSError(errno.EMFILE, "Too many open files")
-
-    monkeypatch.setattr(MemoryFiles, "appender", refuse)
-    async with owner_on(MemoryFiles()) as owner:
-        assert "raise the open file limit" in owner.lines[0][1]
+@pytest.mark.parametrize("granted", [0, 1], ids=["creating", "appending"])
+async def test_the_log_is_saved_after_a_thread_could_not_start(tmp_path, monkeypatch, granted):
+    monkeypatch.setattr(writer, "AGAIN", type(writer.AGAIN)(0.001, 0.001))
+    with closing(Directory(str(tmp_path))) as directory:
+        series, _ = await load(directory)
+        refuse_a_thread(monkeypatch, granted)
+        async with Owner(series, random.Random(1)).running() as owner:
+            owner.copy(count=5)
+            await owner.saved()
+            await owner.writer.finish()
+        series, warnings = await load(directory)
+    assert "can't start new thread: raise the thread limit of n1" in owner.lines[0][1]
+    assert (state_of(series.log), warnings) == (state_of(owner.log), [])
 
 
 async def test_real_files_are_private_and_saved_again_in_a_new_directory(tmp_path, monkeypatch):
