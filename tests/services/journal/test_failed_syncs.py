@@ -102,9 +102,11 @@ class Medium:
 class BlockingAppender(FileAppender):
     """Waits for its thread, so that no virtual time passes meanwhile."""
 
+    def __init__(self, *arguments):
+        super().__init__(*arguments)
+        self._start_thread()
+
     def begin(self, append):
-        if not self._has_thread:
-            self._start_thread()
         super().begin(append)
         ends = select.poll()
         ends.register(self._ends, select.POLLIN)
