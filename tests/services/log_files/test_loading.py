@@ -7,6 +7,7 @@ import trio
 
 from actors.testing import virtual
 from cluster.core.journal.frames import START, framed, frames_in
+from cluster.core.log.entries import LogEntry, Position
 from cluster.errors import ConfigError
 from cluster.journal import described_log
 from cluster.services.journal.memory_files import MemoryFiles
@@ -59,6 +60,15 @@ async def test_a_missing_or_truncated_segment_quarantines_the_log():
     assert await loaded({2: segments[2]}) is None
     for frame in [*frames_in(segments[1])][:-1]:
         assert await loaded(segments | {1: segments[1][: frame.end]}) is None
+
+
+@virtual()
+async def test_an_entry_whose_term_falls_quarantines_the_log():
+    segments, (_, last, _) = await two_segments()
+    for term, is_damaged in (last.term, False), (last.term - 1, True):
+        entry = LogEntry(last, Position(term, last.index + 1), last.index, [])
+        frame = framed(contents.packed_chunk(contents.FrameKind.CHUNK, entry, 0), len(segments[2]))
+        assert (await loaded(segments | {2: segments[2] + frame}) is None) == is_damaged
 
 
 @pytest.mark.parametrize("cases", [60, pytest.param(5000, marks=pytest.mark.nightly)])
