@@ -1,0 +1,308 @@
+"""Sends a leader's requests to its followers: entries, copies, heartbeats and their repeats.
+
+It decides what leaves, when, and by which way, but never what is committed; see `quorum`.
+"""
+
+from collections.abc import Sequence
+from math import inf
+from typing import Final
+
+import attrs
+
+from cluster.core.log.entries import Position
+from cluster.core.log.flows import Flow
+from cluster.core.log.follower import (
+    DELAY_MAX_S,
+    HEARTBEAT_S,
+    LAG_S,
+    PROBE_MAX_S,
+    RELAYS_AFTER_S,
+    STALLED_S,
+    Follower,
+    FollowerState,
+    OutgoingCopy,
+    SentRequest,
+)
+from cluster.core.log.host import LogHost
+from cluster.core.log.messages import EntryPiece, LogAppend, LogCopy, LogStatus, request_id
+from cluster.core.log.quorum import Quorum
+from cluster.core.log.relays import DIRECT, send_by, ways_to
+from cluster.core.log.replica import LogReplica
+from cluster.core.log.reports import LogEvent
+from cluster.core.types import NodeId
+
+COPY_BYTES_S: Final = 64 << 20
+"""The highest rate of a copy."""
+DISK_BYTES_S: Final = 8 << 20
+"""A round gets a further second for so many bytes that an owner has to save."""
+
+
+class LogSender:
+    """See the module.
+
+    Attributes:
+        urgent: the owners that the present round waits for.
+        give_up_at: when that round fails. Large transfers that make progress put it off.
+        large_bytes: the size of the last entry that needed several messages.
+    """
+
+    def __init__(self, host: LogHost, replica: LogReplica, quorum: Quorum) -> None:
+        self._timers: Final = replica.scheduler
+        self._host: Final = host
+        self._replica: Final = replica
+        self._log: Final = replica.log
+        self._quorum: Final = quorum
+        self._term: Final = quorum.registration.term
+        self.urgent: Sequence[NodeId] = ()
+        self._traced: Sequence[int] = ()
+        self.give_up_at, self._wakes_at = -inf, inf
+        self.large_bytes = self._shared = 0
+        self._number = 0
+        """Of the last request to any owner."""
+        self._flows: Final = {host.node: self._timers.start(self._keep_times())}
+        """That one, and for each other owner the last flow that made its image."""
+
+    def end(self) -> None:
+        """Stop sending."""
+        for flow in self._flows.values():
+            self._timers.cancel(flow)
+
+    def followers_among(self, owners: Sequence[NodeId]) -> dict[NodeId, Follower]:
+        """Return the followers in a new ring. Each is due for a request."""
+        known, now = self._quorum.followers, self._timers.now
+        others = [each for each in owners if each != self._host.node]
+        followers = {x: known.get(x) or Follower(x, now, None, self._number + 1) for x in others}
+        for follower in followers.values():
+            follower.due_at = now
+        self.urgent = self.urgent and others
+        return followers
+
+    def trim(self) -> None:
+        """Drop old entries, but keep more of them while an owner is catching up.
+
+        It would otherwise need copy after copy under heavy load. Only a backlog that exceeds the
+        rows is slower to send than a copy. It may take half of the free memory.
+        """
+        followers, more_bytes = self._quorum.followers.values(), 0
+        if any(map(Follower.is_catching_up, followers)):
+            table, memory = self._log.table, self._host.memory
+            backlog_bytes = min(table.size_bytes, memory.room_bytes(), memory.growth_bytes())
+            more_bytes = max(self.large_bytes, backlog_bytes)
+        self._replica.trim(self._shared if followers else self._log.committed, more_bytes)
+
+    # ------------------------------------------------------------------ rounds
+
+    def begin_round(
+        self, now: float, urgent: Sequence[NodeId], size_bytes: int, traced: Sequence[int]
+    ) -> float:
+        """Ask some owners at once, and let the others follow. Returns when answers are late."""
+        self.urgent, self._traced, late_at = urgent, traced, now + LAG_S
+        self.give_up_at = now + self._host.limits.timeout_s + size_bytes / DISK_BYTES_S
+        for follower in self._quorum.followers.values():
+            follower.needed = self._number + 1
+            if follower.status and follower.status.last == self._log.applied:
+                follower.current_at = now
+            if follower.node in urgent:
+                late_at += follower.delay_s
+                self.ask(follower)
+            elif size_bytes and follower.due_at > now + LAG_S:
+                self._plan(follower, now + LAG_S)
+        return late_at
+
+    def ask_all(self) -> None:
+        """Extend the present round to all owners."""
+        self.urgent = [*self._quorum.followers]
+        for follower in self._quorum.followers.values():
+            self.ask(follower)
+
+    def announce_members(self) -> None:
+        """Send all owners a request soon, since requests name the members."""
+        for follower in self._quorum.followers.values():
+            self._plan(follower, min(follower.due_at, self._timers.now + LAG_S))
+
+    def _extend(self, unsaved_bytes: int) -> None:
+        until = self._timers.now + self._host.limits.timeout_s + unsaved_bytes / DISK_BYTES_S
+        self.give_up_at = max(self.give_up_at, until)
+
+    # ------------------------------------------------------------------ answers
+
+    def on_progress(self, node: NodeId) -> None:
+        """Keep waiting while a large message to an owner makes progress."""
+        if follower := self._quorum.followers.get(node):
+            follower.progress_at = self._timers.now
+            if follower.request and follower.request.is_large:
+                self._extend(0)
+
+    def on_answer(
+        self, follower: Follower, before: LogStatus | None, status: LogStatus, way: NodeId
+    ) -> None:
+        """End the request under way, if there is one, and decide what to send next."""
+        request, follower.request = follower.request, None
+        if way == DIRECT or request:
+            follower.way = way
+        if request:
+            follower.delay_s = min(self._timers.now - request.sent_at, DELAY_MAX_S)
+        if before and (before.received != status.received and status.received[1]):
+            self._extend(0)
+        if follower.node in self.urgent:
+            was_saved = before and before.number >= follower.traced and before.saved == status.last
+            if status.saved == status.last and not was_saved:
+                self._trace("answer", "ok", follower)
+        self._shared = min(
+            [x.status.saved.index if x.status else 0 for x in self._quorum.followers.values()]
+        )
+        self._plan_after_answer(follower, status, request is not None and request.is_large)
+        if self._log.entries_bytes > self._host.limits.entries_bytes:
+            self.trim()
+
+    def _plan_after_answer(self, follower: Follower, status: LogStatus, was_large: bool) -> None:
+        now, log = self._timers.now, self._log
+        is_urgent, was_copying = follower.node in self.urgent, follower.copy is not None
+        if status.is_overrun:
+            follower.suspend()
+        if status.last == log.last and status.origin == log.origin:
+            follower.current_at = now
+            # Only a further request tells an owner that its copy is up to date.
+            if was_copying or (is_urgent and status.number < follower.needed):
+                self.ask(follower)
+            else:
+                # A repeat replaces a lost report of its disk, or announces the commit.
+                is_saved = status.saved == log.last
+                is_done = is_saved and status.committed == log.last.index
+                is_awaited = is_urgent and not is_saved
+                wait_s = HEARTBEAT_S if is_done else LAG_S if is_awaited else PROBE_MAX_S
+                self._plan(follower, now + (min(wait_s, PROBE_MAX_S) if status.is_full else wait_s))
+        elif status.is_overrun:
+            self._plan(follower, now + HEARTBEAT_S)
+        elif was_copying:
+            self._plan(follower, now + self._host.limits.part_bytes / COPY_BYTES_S)
+        elif is_urgent or was_large or follower.shared_with(log) is None:
+            self.ask(follower)
+        else:
+            self._plan(follower, now + LAG_S)
+
+    # ------------------------------------------------------------------ requests
+
+    def _plan(self, follower: Follower, due_at: float) -> None:
+        follower.due_at = due_at
+        if due_at < self._wakes_at:
+            self._wakes_at = due_at
+            self._timers.nudge()
+
+    def _keep_times(self) -> Flow[None]:
+        """Send the requests and repeats that are due."""
+        while True:
+            now, followers = self._timers.now, self._quorum.followers.values()
+            for follower in followers:
+                if follower.due_at > now:
+                    continue
+                if follower.request:
+                    self._repeat(follower, follower.request)
+                else:
+                    self.ask(follower)
+            self._wakes_at = min([inf, *(each.due_at for each in followers)])
+            yield self._wakes_at
+
+    def _repeat(self, follower: Follower, request: SentRequest) -> None:
+        """Ask for the answer to the request under way, if necessary on several ways."""
+        host, node, now = self._host, follower.node, self._timers.now
+        late_s = now - request.sent_at
+        pause_max_s = PROBE_MAX_S if node in host.reachable else HEARTBEAT_S
+        follower.due_at = now + min(max(LAG_S, late_s), pause_max_s)
+        is_silent = late_s >= RELAYS_AFTER_S + 2 * follower.delay_s
+        if request.is_large:
+            is_silent = min(late_s, now - follower.progress_at) >= STALLED_S
+        ways = ways_to(host, node) if is_silent else []
+        self._send_append(follower, self._log.last, (), ways)
+
+    def ask(self, follower: Follower) -> None:
+        """Send the next request, unless one is under way."""
+        if follower.request:
+            return
+        is_replaced = self._replica.promised != self._term  # its successor may have emptied the log
+        if follower.state is FollowerState.IMAGING or is_replaced:
+            follower.due_at = inf
+            return
+        log, status, now = self._log, follower.status, self._host.clock()
+        if status is None or status.is_overrun:
+            follower.number = self._number = self._number + 1
+            self._send_append(follower, log.last, [])
+            is_large = False
+        elif after := follower.shared_with(log):
+            if follower.state is not FollowerState.REPLICATING:
+                follower.become(FollowerState.REPLICATING)
+            part_bytes = self._host.limits.part_bytes
+            pieces = follower.next_pieces(log, after, part_bytes)
+            is_large = sum([len(each.chunk) for each in pieces]) >= part_bytes // 8
+            if is_large and now < follower.progress_at + STALLED_S:
+                follower.way = DIRECT  # its answers were only queued behind its own large message
+            follower.number = self._number = self._number + 1
+            self._send_append(follower, after, pieces)
+        elif follower.copy and follower.copy.can_continue(status):
+            self._send_copy(follower, follower.copy, status)
+            is_large = True
+        else:
+            self._begin_image(follower)
+            return
+        follower.request = SentRequest(now, is_large)
+        self._plan(follower, now + LAG_S + 2 * follower.delay_s)
+
+    def _send_append(
+        self,
+        follower: Follower,
+        after: Position,
+        pieces: Sequence[EntryPiece],
+        more_ways: Sequence[NodeId] = (),
+    ) -> None:
+        log, quorum = self._log, self._quorum
+        append = LogAppend(
+            self._term, log.origin, follower.number, after, log.committed, self._shared,
+            quorum.registration.members if quorum.lives else (), quorum.owners.epoch, pieces,
+        )  # fmt: skip
+        if follower.way and follower.direct_at <= self._timers.now:
+            follower.direct_at, more_ways = self._timers.now + HEARTBEAT_S, [DIRECT, *more_ways]
+        for way in dict.fromkeys((follower.way, *more_ways)):
+            send_by(self._host, way, follower.node, self._replica.database, append)
+        # A further request that polls the owner's disk or continues an entry is not traced.
+        begins_entry = pieces and not pieces[0].at
+        is_further = not begins_entry and follower.needed <= follower.traced < follower.number
+        if follower.node in self.urgent and not is_further:
+            follower.traced = follower.number
+            self._trace("attempt", "LogAppend", follower)
+
+    def _trace(self, kind: str, name: str, follower: Follower) -> None:
+        request = request_id(self._term, follower.traced)
+        for batch in self._traced:
+            self._host.record(kind, name, batch, request, follower.node, 0.0)
+
+    # ------------------------------------------------------------------ copies
+
+    def _begin_image(self, follower: Follower) -> None:
+        follower.become(FollowerState.IMAGING)
+        follower.due_at = inf
+        if earlier := self._flows.get(follower.node):  # from before a ring change
+            self._timers.cancel(earlier)
+        self._flows[follower.node] = self._timers.start(self._make_copy(follower))
+
+    def _make_copy(self, follower: Follower) -> Flow[None]:
+        image = yield from self._replica.imaging()
+        follower.become(FollowerState.COPYING, OutgoingCopy.of(image))
+        if image.table.row_count:
+            self._host.record_event(self._replica.database, LogEvent.COPYING, follower.node)
+        self.ask(follower)
+
+    def _send_copy(self, follower: Follower, copy: OutgoingCopy, status: LogStatus) -> None:
+        """Send the next part of a copy, or the last one again."""
+        part, registration = copy.part, self._quorum.registration
+        follower.number = self._number = self._number + 1
+        if part is None or copy.has_arrived(status):
+            leaves, pieces, is_last = copy.take(self._host.limits.part_bytes)
+            part = LogCopy(
+                self._term, self._log.origin, follower.number, status.life,
+                part.first if part else follower.number, part.at + 1 if part else 0,
+                follower.node in registration.members, copy.image.position, leaves, pieces,
+                is_last, registration.gaps,
+            )  # fmt: skip
+            self._extend(copy.image.table.size_bytes if is_last else 0)
+        copy.part = attrs.evolve(part, number=follower.number)
+        send_by(self._host, follower.way, follower.node, self._replica.database, copy.part)
