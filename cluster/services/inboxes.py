@@ -103,6 +103,7 @@ from cluster.services.messages.replicator import (
     PeerBatch,
     RescueRecords,
     RowRoom,
+    RowsHalted,
     RowsHeld,
     RowsLost,
     ScanKeys,
@@ -176,6 +177,7 @@ ToReplicator: TypeAlias = (
     # From the ordered databases.
     | RowsHeld
     | RowsLost
+    | RowsHalted
     # For the journal.
     | JournalQuestion
     | ChangesSaved

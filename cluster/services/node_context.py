@@ -53,6 +53,7 @@ class NodeContext:
         ring_changes: the subscribers to the ring; see `FollowedRing`.
         peer_changes: the subscribers to the reachability of peers; see `FollowedPeers`.
         member_changes: the subscribers to the whole member list.
+        on_bug: each is told of a bug that the node survives without a crash, so that tests fail.
         client_failures: records the refusals, failed calls and disconnects on all ports.
     """
 
@@ -74,6 +75,7 @@ class NodeContext:
     ring_changes: Subscribers[RingChanged] = attrs.field(factory=Subscribers)
     peer_changes: Subscribers[PeerNews] = attrs.field(factory=Subscribers)
     member_changes: Subscribers[MembersChanged] = attrs.field(factory=Subscribers)
+    on_bug: list[Callable[[str], None]] = attrs.field(factory=list)
     client_failures: ClientFailures = attrs.field()
 
     @client_failures.default

@@ -113,6 +113,7 @@ class Decision(enum.Enum):
     )
     HAS_LOST_DATABASE = "has_lost_database", Term("finds no owner with the rows of database {}")
     CONVERTS_DATABASE = "converts_database", Term("converts the pages of database {} to a log")
+    HALTS_DATABASE = "halts_database", Term("stops database {} after a failed assertion")
     FINDS_DIFFERENT_ROWS = (
         "finds_different_rows",
         Term("finds different rows of database {}", "on"),

@@ -88,6 +88,16 @@ FAULTS = {
     "HyperCacheClusterGone": (NO_TARGETS, 8, CLUSTER),
     "HyperCacheRingConflict": ({"ring_conflicts_total": "0+2"}, 3, ONE_NODE),
     "HyperCacheDiskBehind": ({"journal_behind_seconds": "40+60"}, 3, ONE_NODE),
+    "HyperCacheDatabaseHalted": (
+        {'ordered_halted{database="16"}': "1"},
+        1,
+        ONE_NODE | {"database": "16"},
+    ),
+    "HyperCacheRowsDiffer": (
+        {'ordered_difference_timestamp_seconds{database="16",owner="n2"}': "90"},
+        1,
+        ONE_NODE | {"database": "16", "owner": "n2"},
+    ),
     "HyperCacheNoRing": ({"ring_epoch": "0"}, 7, ONE_NODE),
     "HyperCacheCopiesStuck": ({"partitions_warming": "300"}, 15, ONE_NODE),
     "HyperCacheLinkDown": ({'members{state="unreachable"}': "1"}, 7, ONE_NODE),

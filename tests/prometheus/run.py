@@ -124,7 +124,8 @@ async def lose_two_nodes(cluster, address, caches):
 async def wait_for_data(address, caches):
     """Wait until every query has returned data at some time, and the alert fires."""
     left = {*queries("hypercache"), *(each for rule in RULES for each in metrics_in(rule["expr"]))}
-    left = {each for each in left if "unhealthy_actor" not in each}  # these actors are healthy
+    absent = "unhealthy_actor", "ordered_difference"  # healthy nodes have no such series
+    left = {each for each in left if not any(name in each for name in absent)}
     firing = 'ALERTS{alertstate="firing",alertname="HyperCacheKeysUnavailable"}'
     left.add(firing)
     asked = len(left)

@@ -8,7 +8,10 @@ import re
 import attrs
 import pytest
 
+from cluster.core.log.entries import Position
+from cluster.core.log.reports import LogState
 from cluster.management.diagnosis.checks import diagnose
+from cluster.redis.ordered.log_reports import log_body
 from tests.cli.commands.test_doctor import NO_RING, without_third
 from tests.management.diagnosis.test_data_checks import MIB, seen_by, timers
 from tests.management.diagnosis.test_load_checks import in_container, loaded, minutes, with_samples
@@ -18,11 +21,22 @@ from tests.prometheus.test_files import PAGES
 FULL = {"memory_bytes": 99 * MIB, "memory_max": 100 * MIB}
 STUCK = {"actor": "peers", "problem": "stuck", "mailbox": 7, "oldest_s": 9, "last_crash": None}
 OTHER_RING = {"epoch": 1, "digest": "22ff00ff00ff00ff", "phase": "stable"}
+LOG = LogState(
+    database=16, leader="n1", term=1, position=Position(1, 1), owners=("n1",), members=("n1",),
+    memory_bytes=1, is_caught_up=True, disk_failure="", is_refused=False, is_halted=False, lags=(),
+)  # fmt: skip
+DIFFERENCE = {"labels": {"database": "16", "owner": "n2"}, "value": 900}
 
 
 def counted(metrics, **fields):
     """Return the answers of a cluster in which n1 reports these metrics."""
     return seen_by("n1", metrics=metrics.items(), **fields)
+
+
+def with_log(state, metrics):
+    """Return the answers of a cluster in which n1 holds an ordered database."""
+    survey = counted(metrics, logs=[log_body(state)])
+    return attrs.evolve(survey, databases=attrs.evolve(survey.statuses[0], body={"databases": []}))
 
 
 SEEN = {
@@ -37,6 +51,8 @@ SEEN = {
     "HyperCacheNodeGone": without_third(),
     "HyperCacheRingConflict": seen_by("n1", ring=OTHER_RING),
     "HyperCacheDiskBehind": counted({"journal_bytes": 1, "journal_behind_seconds": 40}),
+    "HyperCacheDatabaseHalted": with_log(attrs.evolve(LOG, is_halted=True), {}),
+    "HyperCacheRowsDiffer": with_log(LOG, {"ordered_difference_timestamp_seconds": DIFFERENCE}),
     "HyperCacheNoRing": seen_by("n1", ring=NO_RING, ready=False, reason="no ring yet"),
     "HyperCacheCopiesStuck": seen_by("n1", warming=3, ready=False, reason="recovering 3 of 9"),
     "HyperCacheLinkDown": seen_by("n1", "alive alive unreachable"),

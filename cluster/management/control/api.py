@@ -740,7 +740,7 @@ class ControlApi(ControlAccess):
         """
         hints = await self._held_hints(timeout_s)
         disk = await self._disk(timeout_s)
-        return obstacles(
+        found = obstacles(
             self._node.node_id,
             ring.view,
             {each.id for each in members if each.state == STATE_ALIVE},
@@ -752,6 +752,9 @@ class ControlApi(ControlAccess):
             has_disk=disk is not None,
             disk_failure="" if disk is None else _disk_trouble(disk, self._config.fsync_interval_s),
         )
+        if {*found}.difference(LASTING) and (names := ", ".join(sorted(recovery.awaiting_rows))):
+            found.append(f"an ordered database is incomplete or stopped at {names} (see doctor)")
+        return found
 
     def _role(self, ring: RingStatus) -> str:
         """`owner` if it owns partitions, `coordinator` if it owns none, `none` without a ring.

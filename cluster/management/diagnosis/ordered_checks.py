@@ -26,19 +26,22 @@ class _Problem(NamedTuple):
 def logs_of(statuses: Sequence[Answer]) -> dict[int, dict[str, Any]]:
     """Return the newest report on each database, preferably its leader's, with `owner_states`."""
     reports = [
-        ((log["term"], log["leader"] == each.member.id, log["commits"]), log)
+        ((log["term"], log["leader"] == each.member.id, log["commits"]), each.member.id, log)
         for each in statuses
         for log in (each.body or {}).get("logs", ())
     ]
-    logs = {log["database"]: log for _, log in sorted(reports, key=lambda each: each[0])}
+    logs = {log["database"]: log for _, _, log in sorted(reports, key=lambda each: each[0])}
+    halted = {(node, log["database"]) for _, node, log in reports if log.get("is_halted")}
     return {
-        database: log | {"owner_states": [_owner_state(log, node) for node in log["owners"]]}
+        database: log | {"owner_states": [_owner_state(log, x, halted) for x in log["owners"]]}
         for database, log in sorted(logs.items())
     }
 
 
-def _owner_state(log: Mapping[str, Any], node: str) -> dict[str, Any]:
+def _owner_state(log: Mapping[str, Any], node: str, halted: set[tuple[str, int]]) -> dict[str, Any]:
     """Describe an owner in a few words. Only the leader's report says how far it is behind."""
+    if (node, log["database"]) in halted:
+        return {"node": node, "text": "stopped", "is_well": False}
     lag = next((each for each in log["lags"] if each["node"] == node), None)
     is_in_sync = node in log["in_sync"]
     if lag is None:
@@ -68,7 +71,7 @@ def log_text(log: Mapping[str, Any]) -> str:
 def check_ordered(situation: Situation, answer: Answer) -> Finding:
     """Report all problems of the ordered databases, with the advice for the gravest one."""
     rows = [] if answer.body is None else answer.body["databases"]
-    problems = [*_of_data(situation, rows), *_of_owners(situation)]
+    problems = [*_of_data(situation, rows), *_of_bugs(situation), *_of_owners(situation)]
     if unread := answer.error or named(database_text(each) for each in rows if "error" in each):
         advice = "if this persists, look for owners that are slow, or have trouble with their disks"
         if situation.is_broken:
@@ -119,6 +122,32 @@ def _of_data(situation: Situation, rows: Sequence[Mapping[str, Any]]) -> Iterato
                     "with hypercache drain",
                     is_warning=True,
                 )
+
+
+def _of_bugs(situation: Situation) -> Iterator[_Problem]:
+    """Yield the databases that a node has stopped, or whose rows have differed in the last day."""
+    for node in situation.nodes:
+        for log in node.status.get("logs", ()):
+            label = database_label(log["database"])
+            if log.get("is_halted"):
+                first = "" if node.status.get("disk") else "export a backup if you can, then "
+                yield _Problem(
+                    f"Node {node.id} has stopped ordered database {label}",
+                    f"{node.id} has stopped database {label} after a failed assertion",
+                    f"{first}restart {node.id}, and report the traceback in its log as a bug "
+                    "(docs/alerts/HyperCacheDatabaseHalted.md)",
+                )
+            name, database = "ordered_difference_timestamp_seconds", str(log["database"])
+            for owner, at_s in node.by_label(name, "owner", database=database).items():
+                if (age_s := node.status["wall_ms"] / 1000 - at_s) < DAY_S:
+                    yield _Problem(
+                        f"Node {owner} had different rows in ordered database {label}",
+                        f"{node.id} found {age_text(age_s)} ago that the rows of {owner} in "
+                        f"database {label} differed from those of another owner",
+                        f"see in the log of {node.id} whether a copy has repaired them; if not, "
+                        "follow docs/alerts/HyperCacheRowsDiffer.md; report this as a bug",
+                        is_warning=True,
+                    )
 
 
 def _of_owners(situation: Situation) -> Iterator[_Problem]:

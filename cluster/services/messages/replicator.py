@@ -502,6 +502,11 @@ class RowsLost:
 
 
 @attrs.frozen
+class RowsHalted:
+    """Tells `replicator` that this node has stopped an ordered database, which peers must know."""
+
+
+@attrs.frozen
 class AcknowledgeLoss(Request[PossibleLoss | None]):
     """Asks `replicator` to stop reporting a possible loss; the answer is that loss, if any."""
 

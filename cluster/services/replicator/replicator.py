@@ -53,6 +53,7 @@ from cluster.services.messages.replicator import (
     MergeRecords,
     PeerBatch,
     RescueRecords,
+    RowsHalted,
     RowsHeld,
     RowsLost,
     ScanKeys,
@@ -330,6 +331,8 @@ class Replicator(Behaviour[ReplicatorMessage]):
                 ctx.answer(message, parts.recovering.status())
             case RowsLost():
                 parts.recovering.recovery.judge.note_lost_rows()
+            case RowsHalted():
+                parts.recovering.recovery.announcer.note_halt()
             case AcknowledgeLoss():
                 ctx.answer(message, parts.recovering.recovery.judge.acknowledge_loss())
             case SlowRequest():

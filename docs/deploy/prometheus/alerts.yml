@@ -119,6 +119,24 @@ groups:
           summary: A node with --data-dir does not save its changes
           runbook: docs/alerts/HyperCacheDiskBehind.md
 
+      - alert: HyperCacheDatabaseHalted
+        expr: hypercache_dist_ordered_halted > 0
+        labels: {severity: critical}
+        annotations:
+          summary: A node has stopped an ordered database after a failed assertion
+          runbook: docs/alerts/HyperCacheDatabaseHalted.md
+
+      - alert: HyperCacheRowsDiffer
+        # For a day after each difference.
+        expr: |
+          hypercache_dist_ordered_difference_timestamp_seconds > 0
+            unless hypercache_dist_ordered_difference_timestamp_seconds
+              == hypercache_dist_ordered_difference_timestamp_seconds offset 1d
+        labels: {severity: warning}
+        annotations:
+          summary: An owner of an ordered database had different rows than the others
+          runbook: docs/alerts/HyperCacheRowsDiffer.md
+
       - alert: HyperCacheNoRing
         expr: hypercache_dist_ring_epoch == 0
         for: 5m

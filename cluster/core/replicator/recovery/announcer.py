@@ -51,7 +51,7 @@ class Announcer:
         """Whether `note_change` was called since the last `refresh`."""
         self._boots_learned = 0
         """`Routes.boots_learned` at the last `refresh`."""
-        self._is_peer_behind = self._needs_void = False
+        self._is_peer_behind = self._needs_void = self._has_halted = False
         self._informed: AbstractSet[NodeId] = frozenset()
 
     @property
@@ -84,6 +84,11 @@ class Announcer:
             self._needs_void = is_needed
             self.note_change()
 
+    def note_halt(self) -> None:
+        """Announce that this node has stopped an ordered database, so `drain` cannot rely on it."""
+        self._has_halted = True
+        self.note_change()
+
     def refresh(self) -> None:
         """Bring the announcements, `informed` and `has_news` up to date."""
         if self._is_stale:
@@ -97,7 +102,7 @@ class Announcer:
                 disk=None if self._disk is None else self._disk.news(),
                 memory_bytes=self._sizes.own_bytes,
                 needs_void=self._needs_void,
-                awaits_rows=bool(self._rows.awaited),
+                awaits_rows=self._has_halted or bool(self._rows.awaited),
             )
             self._informed = self._announcements.informed()
         self._is_peer_behind = bool(self._announcements.behind)
