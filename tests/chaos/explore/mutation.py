@@ -11,19 +11,14 @@ further edits.
 """
 
 import argparse
-import ast
-import contextlib
-import functools
 import gc
-import importlib
-import inspect
 import sys
 import tomllib
 from pathlib import Path
-from types import CodeType
 
 from chaos._selftest.explore.replay import replay, shrink
 from chaos._selftest.explore.search import SCHEDULES_PER_SEED, THEMES, search
+from tests.kit.edits import edited
 
 MUTANTS = {
     name: mutant
@@ -32,40 +27,9 @@ MUTANTS = {
 }
 
 
-_parse = functools.lru_cache(maxsize=8)(ast.parse)  # consecutive mutants often edit the same file
-
-
-def _codes(code):
-    for each in code.co_consts:
-        if isinstance(each, CodeType):
-            yield each
-            yield from _codes(each)
-
-
-def _function_at(tree, line):
-    """The names that lead to the outermost function around a line."""
-    node = next(each for each in tree.body if each.lineno <= line <= each.end_lineno)
-    return [node.name, *(_function_at(node, line) if isinstance(node, ast.ClassDef) else ())]
-
-
-@contextlib.contextmanager
 def mutated(name, mutants=MUTANTS):
-    """Swap the code of the edited functions, so that all their importers get the mutant."""
-    mutant, sources = mutants[name], {}
-    with contextlib.ExitStack() as undo:
-        for edit in (mutant, *mutant.get("also", ())):
-            module = importlib.import_module(edit["file"].removesuffix(".py").replace("/", "."))
-            source = sources.get(module) or inspect.getsource(module)
-            assert source.count(edit["old"]) == 1, f"the code has changed: adapt the mutant {name}"
-            line = source.count("\n", 0, source.index(edit["old"])) + 1
-            path = _function_at(_parse(source), line)
-            function = functools.reduce(inspect.getattr_static, path, module)
-            function = inspect.unwrap(getattr(function, "fget", function))
-            undo.callback(setattr, function, "__code__", function.__code__)
-            sources[module] = source.replace(edit["old"], edit["new"])
-            codes = _codes(compile(sources[module], module.__file__, "exec"))
-            function.__code__ = next(each for each in codes if each.co_qualname == ".".join(path))
-        yield
+    """Return a context in which the code has the edits of a mutant."""
+    return edited(name, mutants[name], *mutants[name].get("also", ()))
 
 
 def first_failure(seed, themes):

@@ -10,8 +10,8 @@ from cluster.core.log.changes import CLEAR
 from cluster.core.log.entries import START, Image, LogEntry, Position
 from cluster.core.log.stored import ENTRY_MEMORY_BYTES, StoredLog
 from cluster.core.log.table import RowTable
-from cluster.redis.core.ordered.rows import Rows
-from tests.core.log.test_table import SEEDS, check_table, random_changes, with_changes
+from tests.core.log.kit.tables import SEEDS, check_table, random_changes, with_changes
+from tests.core.log.kit.toy import ToyTable
 
 
 def rows_after(entries):
@@ -75,14 +75,14 @@ def test_a_committed_entry_is_never_replaced():
 def test_a_former_leader_keeps_only_what_is_committed(is_committed):
     """It has logged one change, kept another, and is in the middle of a third."""
     log = log_with_a_row()
-    rows = log.lend(Rows)
+    rows = log.lend(ToyTable)
     rows.put(b"k", b"logged")
     rows.keep()
     assert log.accept(entry_after(log.last, 1, 5, *rows.uncommitted.take_chunks()))
     if is_committed:
         log.note_committed()
-    rows.clear()
-    rows.keep()
+    rows.uncommitted.note_clear(rows.table.copy())
+    rows.table.become(RowTable())
     rows.put(b"open", b"")
     [*log.taking_back()]
     check_table(log.table, {b"k": b"logged" if is_committed else b"old"})

@@ -209,3 +209,15 @@ async def live(disk, seed, lives=3, steps=60):
             await owner.check_power_cut(disk)
         disk = disk.after_crash(rng)
     return disk
+
+
+@asynccontextmanager
+async def owner_on(disk, limits=SMALL_LIMITS):
+    """Run an owner whose log is saved."""
+    series, warnings = await load(disk)
+    assert not warnings
+    async with Owner(series, random.Random(1), limits).running() as owner:
+        if not owner.log.origin:
+            owner.copy()
+        await owner.saved()
+        yield owner

@@ -13,8 +13,7 @@ from cluster.journal import described_log
 from cluster.services.journal.memory_files import MemoryFiles
 from cluster.services.log_files import contents
 from tests.fuzz.changes import spoilt
-from tests.services.log_files.owner import EMPTY, SERIES, load, state_of
-from tests.services.log_files.test_writer import owner_on
+from tests.services.log_files.owner import EMPTY, SERIES, load, owner_on, state_of
 
 
 async def two_segments():

@@ -3,7 +3,7 @@
 import errno
 import random
 import shutil
-from contextlib import asynccontextmanager, closing
+from contextlib import closing
 
 import msgpack
 import pytest
@@ -13,21 +13,9 @@ from actors.testing import virtual
 from cluster.services.journal.files import Directory
 from cluster.services.journal.memory_files import MemoryFiles
 from cluster.services.log_files import writer
-from cluster.services.log_files.writer import CHECK_S, SMALL_LIMITS, WriterLimits
+from cluster.services.log_files.writer import CHECK_S, WriterLimits
 from tests.kit.threads import refuse_a_thread
-from tests.services.log_files.owner import EMPTY, SERIES, Owner, load, state_of
-
-
-@asynccontextmanager
-async def owner_on(disk, limits=SMALL_LIMITS):
-    """Run an owner whose log is saved."""
-    series, warnings = await load(disk)
-    assert not warnings
-    async with Owner(series, random.Random(1), limits).running() as owner:
-        if not owner.log.origin:
-            owner.copy()
-        await owner.saved()
-        yield owner
+from tests.services.log_files.owner import EMPTY, SERIES, Owner, load, owner_on, state_of
 
 
 async def restarted(disk):

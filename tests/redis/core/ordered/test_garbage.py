@@ -8,6 +8,7 @@ import pytest
 from cluster.redis.core.commands.table import COMMANDS
 from cluster.redis.core.ordered.commands import layout
 from cluster.redis.core.ordered.runtime.limits import OrderedLimits
+from tests.core.log.kit.world import NODES
 from tests.redis.core.ordered import test_hostile_store as hostile
 from tests.redis.core.ordered.commands.run import Store
 from tests.redis.core.ordered.commands.test_growth import filled, names
@@ -49,7 +50,7 @@ def test_neighbours_survive_the_removal_and_takeovers(seed):
     world.is_hostile = True
     for _ in range(3):
         world.run_for(world.rng.uniform(1, 1.5))
-        world.restart(world.rng.choice(hostile.NODES))
+        world.restart(world.rng.choice(NODES))
         world.submit("n2", [b"incr", b"n"])
     world.is_hostile = False
     world.run_for(30)
@@ -125,7 +126,7 @@ def test_the_rows_of_a_former_leader_are_freed_without_the_garbage_collector():
     world.nodes["n1"]._shared.hand_over_at.clear()
     rows = weakref.ref(world.logs["n1"][16].table)
     gc.collect()  # the rows' owners are now old, so only a full collection would find them
-    world.use_owners(hostile.NODES, owners)
+    world.use_owners(NODES, owners)
     world.run_for(5)
     world.use_owners(owners, owners)
     world.run_for(30)
