@@ -38,6 +38,8 @@ LOOKALIKES = {
     *("redis.status_reply", "redis.REDIS_VERSION", "redis.REDIS_VERSION_NUM"),
     # files of control groups
     *("memory.high", "memory.max"),
+    # media types
+    *("application/json", "application/msgpack"),
     # host names
     *("hypercache.default.svc", "tasks.NAME"),
     # values in logs and spans, which stay when modules move

@@ -477,7 +477,7 @@ class RowsHeld:
 
 @attrs.frozen
 class RowRoom:
-    """Tells `ordered` about the node's memory; `redis.core.ordered.runtime.memory` has details."""
+    """Tells `ordered` about the node's memory; `core.log.memory` has details."""
 
     is_full: bool = False
     is_overrun: bool = False

@@ -32,7 +32,7 @@ DROPPED_MAX: Final = 200_000
 """More garbage than the first is dropped as a range, of up to so many rows. That copies the table
 and ends the step, so it is done only if the step could not delete these rows one by one."""
 DUE_MAX: Final = 10_000
-"""So many expired keys are deleted in the order of their rows, so that neighbours share pages."""
+"""So many expired keys are deleted in the order of their rows, since neighbours share leaves."""
 
 _SEARCHES: Final = "keys", "scan", "exists", "lpos", "linsert"
 _UNBUDGETED: Final = frozenset(

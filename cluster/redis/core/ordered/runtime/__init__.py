@@ -1,6 +1,6 @@
-"""The runtime for the senders and leaders of one node.
+"""What the senders and leaders of one node need in addition to what their logs need.
 
-Senders and leaders are written as `flows`, which the `scheduler` runs without an event loop. `host`
-is the interface to the node, `limits` bounds the work, and `counts` feeds the metrics. `tracing`
-links a commit's requests to its batches.
+`host`, `limits` and `counts` extend the classes in `core.log.host`, and `application` describes the
+databases to the log. `requests` has what flows may ask of the actor, and `tracing` links a commit's
+requests to its batches.
 """
