@@ -139,3 +139,17 @@ def test_every_file_that_the_architecture_names_exists():
     names = set(re.findall(r"`((?:[a-z_]+/)*[a-z_]+\.py)`", text))
     for name in names - {"cluster/services/census.py"}:  # the reader writes this one
         assert f"/{name}\n" in files, f"{name} does not exist"
+
+
+@pytest.mark.slow
+def test_the_route_through_the_code_has_the_right_files_and_sizes():
+    text = (ROOT / "docs" / "internals" / "architecture.md").read_text()
+    rows = re.findall(r"^\| (.+) \| (.+) \| ([\d,]+) \| (.+) \|$", text, re.MULTILINE)
+    assert len(rows) >= 12
+    for part, folders, stated, route in rows:
+        tops = [ROOT / "cluster" / each for each in re.findall(r"`(.+?)`", folders)]
+        files = [path for top in tops for path in top.rglob("*.py")]
+        lines = sum(path.read_bytes().count(b"\n") for path in files)
+        assert int(stated.replace(",", "")) == pytest.approx(lines, rel=0.2), part
+        for name in re.findall(r"`(.+?)`", route):
+            assert sum(path.match(name) for path in files) == 1, f"{part}: {name}"
