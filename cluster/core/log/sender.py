@@ -9,6 +9,7 @@ from typing import Final
 
 import attrs
 
+from cluster.core.log.comparison import RowComparison
 from cluster.core.log.entries import Position
 from cluster.core.log.flows import Flow
 from cluster.core.log.follower import (
@@ -46,12 +47,15 @@ class LogSender:
         large_bytes: the size of the last entry that needed several messages.
     """
 
-    def __init__(self, host: LogHost, replica: LogReplica, quorum: Quorum) -> None:
+    def __init__(
+        self, host: LogHost, replica: LogReplica, quorum: Quorum, comparison: RowComparison
+    ) -> None:
         self._timers: Final = replica.scheduler
         self._host: Final = host
         self._replica: Final = replica
         self._log: Final = replica.log
         self._quorum: Final = quorum
+        self._comparison: Final = comparison
         self._term: Final = quorum.registration.term
         self.urgent: Sequence[NodeId] = ()
         self._traced: Sequence[int] = ()
@@ -258,6 +262,7 @@ class LogSender:
         append = LogAppend(
             self._term, log.origin, follower.number, after, log.committed, self._shared,
             quorum.registration.members if quorum.lives else (), quorum.owners.epoch, pieces,
+            self._comparison.outvoted.get(follower.node, 0),
         )  # fmt: skip
         if follower.way and follower.direct_at <= self._timers.now:
             follower.direct_at, more_ways = self._timers.now + HEARTBEAT_S, [DIRECT, *more_ways]
@@ -288,6 +293,7 @@ class LogSender:
         image = yield from self._replica.imaging()
         follower.become(FollowerState.COPYING, OutgoingCopy.of(image))
         if image.table.row_count:
+            self._comparison.copied[follower.node] = image.position.index
             self._host.record_event(self._replica.database, LogEvent.COPYING, follower.node)
         self.ask(follower)
 
