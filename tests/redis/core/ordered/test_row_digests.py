@@ -17,7 +17,7 @@ from cluster.core.log.stored import StoredLog
 from cluster.core.log.table import LEAF_BYTES, RowTable
 from cluster.core.types import hash_of
 from cluster.redis.core.ordered.rows import Rows
-from tests.core.log.test_table import random_changes, random_key, reloaded, small_leaves
+from tests.core.log.kit.tables import random_changes, random_key, reloaded, small_leaves
 from tests.redis.core.ordered.test_hostile_store import check_copies
 from tests.redis.core.ordered.test_late_batches import GET, INCR, CalmWorld, answers_to
 
