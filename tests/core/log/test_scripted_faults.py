@@ -8,11 +8,12 @@ import pytest
 from chaos._selftest.explore.parts.log_disk import ModelDisk
 from cluster.core.log.entries import START, LogGap, Position
 from cluster.core.log.follower import HEARTBEAT_S
-from cluster.core.log.messages import LogAppend, LogCopy, LogStatus
+from cluster.core.log.messages import LogAppend, LogCopy, LogStatus, LogSurveyed
 from cluster.core.log.register import VALUE_BYTES_MIN, Registration, registration_of
 from cluster.core.log.relays import Relayed
 from cluster.core.log.replica import RETRY_S
 from cluster.core.log.takeover import GAPS_MAX, _gaps_with
+from cluster.core.messages.operations import Atomic
 from tests.core.log.kit.checker import check
 from tests.core.log.kit.toy_world import LIMITS, ScriptedWorld, led_by_n1
 
@@ -72,6 +73,29 @@ def test_a_takeover_drops_the_gap_of_a_failed_one_and_repeats_add_none():
     assert gaps_after((8, 11), 9) == [failed]
     assert gaps_after((5, 11), 9) == [((5, 11), 9)]
     assert gaps_after((5, 7), 9) == [failed, ((5, 7), 9)]
+
+
+def test_commits_during_a_takeover_do_not_fall_into_its_gap():
+    """n2 hears only from the restarted n3, so it records a gap. Meanwhile n1 goes on committing."""
+    world, held = led_by_n1(has_disks=True), []
+    world.is_lost = lambda sender, receiver, message: (
+        sender == "n1" and (receiver == "n3" or isinstance(message, LogSurveyed))
+    )
+    world.cut_power("n3")
+    serve = world.serve
+    world.serve = lambda *call: held.append(call) if isinstance(call[1], Atomic) else serve(*call)
+    world.displace("n2", "n1")
+    world.run_until(lambda: held)
+    world.write(b"a", b"2")
+    world.write(b"a", b"3")
+    world.serve, world.is_lost = serve, lambda *_: False
+    serve(*held[0])
+    world.run_for(5)
+    world.restart_all()
+    world.elect("n1")
+    world.run_for(5)
+    assert world.read(b"a") == b"3"
+    check(world)
 
 
 def test_the_smallest_register_holds_all_gaps():
