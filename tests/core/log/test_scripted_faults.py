@@ -118,8 +118,9 @@ def test_a_late_copy_does_not_replace_the_log_of_a_member():
     world.run_for(0.2)
     entries = [x for _, to, x in world.sent if to == "n3" and getattr(x, "pieces", ())][-1]
     world.replica("n1").log.trim(entries.committed, 0)
-    world.run_for(0.2)
-    late_copy = [each[2] for each in world.sent if is_copy(*each)][-1]
+    world.sent.clear()
+    world.run_until(lambda: any(is_copy(*each) for each in world.sent))
+    late_copy = next(each[2] for each in world.sent if is_copy(*each))
     world.inject("n1", "n3", entries)
     world.run_for(0.5)
     world.is_lost = lambda _, receiver, __: receiver == "n2"
@@ -135,7 +136,9 @@ def test_a_copy_begins_again_if_its_receiver_has_dropped_it_unnoticed():
     world.lose_disk("n3")
     world.run_until(lambda: world.replica("n3")._copied[1] >= 2)
     world.overrun.add("n3")
-    world.is_lost = lambda _, __, message: isinstance(message, LogStatus) and message.is_overrun
+    world.is_lost = lambda _, __, message: (
+        isinstance(message, Relayed) or (isinstance(message, LogStatus) and message.is_overrun)
+    )
     world.run_for(1)
     world.overrun.clear()
     world.run_for(RETRY_S + 2)
