@@ -1,13 +1,18 @@
 """`python -m cluster.journal` can read format 1 of journal segments and of export files."""
 
 import gzip
+import random
 from pathlib import Path
 
+import pytest
+
+from actors.testing import virtual
 from cluster.core.journal.frames import START, framed
 from cluster.core.journal.replay import Moment, SegmentHead
 from cluster.core.storage.unsaved import Portion
-from cluster.journal import main
+from cluster.journal import described_log, main
 from cluster.services.journal.contents import packed, packed_head
+from tests.services.log_files.segments import two_segments, with_nonsense
 
 FORMAT_1 = Path(__file__).parent / "services" / "journal" / "format-1"
 EXPORT_1 = Path(__file__).parent / "cli" / "backups" / "export-1"
@@ -83,3 +88,20 @@ def test_it_reads_a_compressed_export_in_the_home_directory(capsys, tmp_path, mo
     (tmp_path / "backup.gz").write_bytes(gzip.compress(EXPORT_1.read_bytes()))
     assert main(["~/backup.gz"]) == 0
     assert "7 of 7 keys" in capsys.readouterr().out
+
+
+@virtual()
+async def test_a_segment_of_a_log_is_described():
+    segments, (_, last, _) = await two_segments()
+    first, *entries, summary = described_log(segments[2], keys=True)
+    assert first.startswith("segment 2 of node n1, cluster c, ordered database 16, origin 1,")
+    assert entries[-1].startswith(f"term {last.term}, commit {last.index}: ")
+    assert summary.endswith("an incomplete image, 0 unreadable bytes at the end")
+
+
+@pytest.mark.parametrize("cases", [60, pytest.param(5000, marks=pytest.mark.nightly)])
+@virtual()
+async def test_a_segment_of_a_log_with_nonsense_is_described(cases):
+    segments, _ = await two_segments()
+    for rng in map(random.Random, range(cases)):
+        assert [*described_log(with_nonsense(rng, segments[rng.choice((1, 2))]), keys=True)]

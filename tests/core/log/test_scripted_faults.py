@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import attrs
 import pytest
 
-from chaos._selftest.explore.parts.log_disk import ModelDisk
+from chaos._selftest.explore.log_disk import ModelDisk
 from cluster.core.log.entries import START, LogGap, Position
 from cluster.core.log.follower import HEARTBEAT_S
 from cluster.core.log.messages import LogAppend, LogCopy, LogStatus, LogSurveyed

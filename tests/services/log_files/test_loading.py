@@ -9,25 +9,10 @@ from actors.testing import virtual
 from cluster.core.journal.frames import START, framed, frames_in
 from cluster.core.log.entries import LogEntry, Position
 from cluster.errors import ConfigError
-from cluster.journal import described_log
 from cluster.services.journal.memory_files import MemoryFiles
 from cluster.services.log_files import contents
-from tests.fuzz.changes import spoilt
 from tests.services.log_files.owner import EMPTY, SERIES, load, owner_on, state_of
-
-
-async def two_segments():
-    """Return the segments of a log in the middle of a compaction, and its state."""
-    disk = MemoryFiles(latency_s=0.0001)
-    for count in 6, 1:
-        async with owner_on(disk) as owner:
-            for _ in range(count):
-                owner.commit()
-                await owner.saved()
-            await owner.writer.finish()
-    files = disk.series(SERIES)
-    assert owner.series.chain == [1, 2]
-    return {number: await files.read(number) for number in (1, 2)}, state_of(owner.log)
+from tests.services.log_files.segments import two_segments, with_nonsense
 
 
 async def loaded(segments, node="n1"):
@@ -77,12 +62,7 @@ async def test_nonsense_with_valid_checksums_crashes_nothing(cases):
     refused = 0
     for rng in map(random.Random, range(cases)):
         number = rng.choice((1, 2))
-        frames = [each.content for each in frames_in(segments[number])]
-        at = rng.randrange(1, len(frames))
-        frames[at] = spoilt(rng, frames[at], frames)
-        data = START + b"".join(framed(each, 0) for each in frames)
-        assert [*described_log(data, keys=True)]
-        disk = MemoryFiles()
+        data, disk = with_nonsense(rng, segments[number]), MemoryFiles()
         for each in range(1, number + 1):
             await disk.series(SERIES).create(each, data if each == number else segments[each])
         refused += bool((await load(disk))[1])
@@ -113,12 +93,3 @@ async def test_the_loaded_end_is_made_durable():
     assert series.log.last == owner.log.last != owner.reported
     for rng in map(random.Random, range(5)):
         assert (await load(disk.after_crash(rng)))[0].log.last == owner.log.last
-
-
-@virtual()
-async def test_a_segment_is_described():
-    segments, (_, last, _) = await two_segments()
-    first, *entries, summary = described_log(segments[2], keys=True)
-    assert first.startswith("segment 2 of node n1, cluster c, ordered database 16, origin 1,")
-    assert entries[-1].startswith(f"term {last.term}, commit {last.index}: ")
-    assert summary.endswith("an incomplete image, 0 unreadable bytes at the end")

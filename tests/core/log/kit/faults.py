@@ -1,6 +1,6 @@
 """Random faults that a log has to survive without losing a commit."""
 
-from chaos._selftest.explore.parts.log_disk import loaded
+from chaos._selftest.explore.log_disk import loaded
 from tests.core.log.kit.world import DATABASE
 
 

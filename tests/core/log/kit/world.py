@@ -12,7 +12,7 @@ from functools import partial
 from heapq import heappop, heappush
 from itertools import count
 
-from chaos._selftest.explore.parts.log_disk import ModelDisk, loaded
+from chaos._selftest.explore.log_disk import ModelDisk, loaded
 from cluster.core.log.owners import DatabaseOwners
 from cluster.core.messages import operations as op
 from cluster.core.replicator.paxos.atomic import Act, AtomicStep, execute_steps

@@ -6,7 +6,7 @@ import attrs
 import msgpack
 import pytest
 
-from chaos._selftest.explore.parts.log_disk import ModelDisk
+from chaos._selftest.explore.log_disk import ModelDisk
 from cluster.core.log import changes, stored
 from cluster.core.log import table as table_module
 from cluster.core.log.entries import Image, LogEntry, Position
