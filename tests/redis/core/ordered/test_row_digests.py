@@ -17,7 +17,7 @@ from cluster.core.log.stored import StoredLog
 from cluster.core.log.table import LEAF_BYTES, RowTable
 from cluster.core.types import hash_of
 from cluster.redis.core.ordered.rows import Rows
-from tests.core.log.kit.tables import random_changes, random_key, reloaded, small_leaves
+from tests.core.log.kit.tables import SEEDS, random_changes, random_key, reloaded, small_leaves
 from tests.redis.core.ordered.test_hostile_store import check_copies
 from tests.redis.core.ordered.test_late_batches import GET, INCR, CalmWorld, answers_to
 
@@ -42,7 +42,7 @@ def test_different_rows_have_different_digests():
     assert len({*map(digest_of, tables)}) == len(tables)
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", SEEDS)
 def test_the_digest_depends_only_on_the_rows(monkeypatch, seed):
     small_leaves(monkeypatch)
     rng, log = random.Random(seed), StoredLog()
@@ -164,6 +164,7 @@ def undo_wrongly(monkeypatch, world):
     assert not world.logs["n1"][16].lent
 
 
+@pytest.mark.slow
 def test_a_wrong_undo_is_repaired_when_that_node_follows(monkeypatch, set_aside):
     world = WatchedWorld()
     undo_wrongly(monkeypatch, world)
@@ -210,6 +211,7 @@ def test_a_wrong_apply_is_repaired_in_an_idle_database(monkeypatch, name):
     world.check_repaired(name)
 
 
+@pytest.mark.slow
 def test_a_wrong_apply_is_never_read_when_that_node_takes_over(monkeypatch):
     world = WatchedWorld()
     (member,) = {*world.nodes["n1"].replicas[16].members} - {"n1"}
@@ -224,6 +226,7 @@ def test_a_wrong_apply_is_never_read_when_that_node_takes_over(monkeypatch):
     world.check_repaired(member)
 
 
+@pytest.mark.slow
 def test_a_new_leader_votes_only_once_it_has_applied_its_log():
     world = WatchedWorld()
     (member,) = {*world.nodes["n1"].replicas[16].members} - {"n1"}
@@ -238,6 +241,7 @@ def test_a_new_leader_votes_only_once_it_has_applied_its_log():
 
 
 @pytest.mark.parametrize("name", ["n1", "n2", "n3"])
+@pytest.mark.slow
 def test_a_difference_is_found_under_constant_load(name):
     world, entries = WatchedWorld(), []
     world.spoil(name)
@@ -253,6 +257,7 @@ def test_a_difference_is_found_under_constant_load(name):
 
 
 @pytest.mark.parametrize("is_read", [False, True])
+@pytest.mark.slow
 def test_a_wrong_leader_answers_no_read_and_gets_a_copy(is_read):
     world = WatchedWorld()
     world.spoil("n1")
@@ -262,6 +267,7 @@ def test_a_wrong_leader_answers_no_read_and_gets_a_copy(is_read):
     world.check_repaired("n1")
 
 
+@pytest.mark.slow
 def test_two_wrong_owners_of_five_are_repaired():
     world = WatchedWorld(("n1", "n2", "n3", "n4", "n5"))
     world.spoil("n1")
@@ -272,6 +278,7 @@ def test_two_wrong_owners_of_five_are_repaired():
     assert not world.having(WRONG)
 
 
+@pytest.mark.slow
 def test_two_owners_report_a_difference_and_continue(set_aside):
     world = WatchedWorld(("n1", "n2"))
     world.spoil("n2")
@@ -282,6 +289,7 @@ def test_two_owners_report_a_difference_and_continue(set_aside):
 
 
 @pytest.mark.parametrize("name", ["n1", "n2"])
+@pytest.mark.slow
 def test_a_repair_waits_for_the_third_owner(name):
     world = WatchedWorld()
     world.still_until["n3"] = world.now + 10
@@ -293,6 +301,7 @@ def test_a_repair_waits_for_the_third_owner(name):
     world.check_repaired(name)
 
 
+@pytest.mark.slow
 def test_the_copy_of_a_wrong_leader_does_not_outvote_the_other_owner():
     world = WatchedWorld()
     world.lose_disk("n3")
@@ -302,6 +311,7 @@ def test_the_copy_of_a_wrong_leader_does_not_outvote_the_other_owner():
     assert world.having(RIGHT) == ["n2"]
 
 
+@pytest.mark.slow
 def test_a_recurring_bug_sets_only_one_version_aside(set_aside):
     world = WatchedWorld()
     for _ in range(3):
@@ -311,6 +321,7 @@ def test_a_recurring_bug_sets_only_one_version_aside(set_aside):
     world.check_repaired("n2", "n2", "n2")
 
 
+@pytest.mark.slow
 def test_an_owner_of_0_11_0_has_no_digest_and_no_vote():
     def deliver(sender, receiver, part, real=CalmWorld.deliver):
         if sender == "n3" and part.data.startswith(MARK):
