@@ -2,6 +2,7 @@
 
 import re
 import shlex
+from functools import partial
 from pathlib import Path
 from unittest.mock import patch
 
@@ -28,6 +29,8 @@ pytestmark = pytest.mark.slow
 
 RUNBOOK = Path(__file__).parents[3] / "docs/alerts/HyperCacheDatabaseHalted.md"
 WRITES = 20
+
+halting = partial(ordered, may_halt=True)
 
 
 def fail(*_):
@@ -95,7 +98,7 @@ def crashes_in(cluster):
 )
 @virtual()
 async def test_the_other_owners_continue_and_a_restart_resumes(is_leader, plant, options):
-    async with ordered(**options) as (cluster, connect):
+    async with halting(**options) as (cluster, connect):
         _, member, _ = await led_by_n1(cluster, connect)
         node, crashes, counts = "n1" if is_leader else member, crashes_in(cluster), []
         other_database, cache = await connect(node, 17), await connect(node, 0)
@@ -136,7 +139,7 @@ async def test_the_other_owners_continue_and_a_restart_resumes(is_leader, plant,
 
 @virtual()
 async def test_an_assertion_in_the_survey_of_the_own_log():
-    async with ordered() as (cluster, connect):
+    async with halting() as (cluster, connect):
         actor_of(cluster, "n1")._core._shared.replica(16).surveyed = fail
         assert await say(await connect("n1"), "INCR count") == 1
         assert metric(cluster, "n1", "halted")
@@ -146,7 +149,7 @@ async def test_an_assertion_in_the_survey_of_the_own_log():
 @pytest.mark.parametrize("news", ["on_link_changed", "on_ring_changed", "on_progress"])
 @virtual()
 async def test_an_idle_leader_that_fails_on_news_is_replaced(news):
-    async with ordered() as (cluster, connect):
+    async with halting() as (cluster, connect):
         _, member, _ = await led_by_n1(cluster, connect)
         core = actor_of(cluster, "n1")._core
         setattr(core._replication(16), news, fail)
@@ -157,7 +160,7 @@ async def test_an_idle_leader_that_fails_on_news_is_replaced(news):
 
 @virtual()
 async def test_a_halt_outlasts_a_crash_of_the_actor():
-    async with ordered(**DISKS) as (cluster, connect):
+    async with halting(**DISKS) as (cluster, connect):
         link, *_ = await led_by_n1(cluster, connect)
         after_commit(cluster, "n1")
         assert await say(link, "INCR count") == 1
@@ -171,7 +174,7 @@ async def test_a_halt_outlasts_a_crash_of_the_actor():
 
 @virtual()
 async def test_an_assertion_in_a_command_stops_no_log():
-    async with ordered() as (cluster, connect):
+    async with halting() as (cluster, connect):
         link, *_ = await led_by_n1(cluster, connect)
         crashes = crashes_in(cluster)
         with patch.object(Executor, "run", lambda *_, **__: fail()):
@@ -183,7 +186,7 @@ async def test_an_assertion_in_a_command_stops_no_log():
 
 @virtual()
 async def test_a_single_owner_refuses_at_once_and_has_everything_after_a_restart():
-    async with ordered(1, **DISKS) as (cluster, connect):
+    async with halting(1, **DISKS) as (cluster, connect):
         link = await connect("n1")
         assert await say(link, "INCR count") == 1
         in_disk_report(cluster, "n1")
@@ -202,21 +205,21 @@ async def test_a_single_owner_refuses_at_once_and_has_everything_after_a_restart
 async def test_the_runbook_rescues_a_single_owner_without_a_disk(plant, count, tmp_path):
     lines = re.findall(r"^hypercache (.*rescue.hc.*)$", RUNBOOK.read_text(), re.MULTILINE)
     export, load = [shlex.split(x.replace("rescue.hc", str(tmp_path / "rescue"))) for x in lines]
-    async with ordered(1) as (cluster, connect):
+    async with halting(1) as (cluster, connect):
         link = await connect("n1")
         assert await say(link, "INCR count") == 1
         plant(cluster, "n1")
         assert "run hypercache export" in (await say(link, "INCR count")).text
         ran = await run(cluster, *export)
         assert (ran.code, ran.out) == (0, b"1 keys\n"), ran.err
-    async with ordered(1) as (cluster, connect):
+    async with halting(1) as (cluster, connect):
         assert (await run(cluster, *load)).code == 0
         assert await call(cluster, ["get", "count"]) == [count]
 
 
 @virtual()
 async def test_a_halt_is_reported_and_no_other_owner_may_stop():
-    async with ordered(**DISKS) as (cluster, connect):
+    async with halting(**DISKS) as (cluster, connect):
         link, member, third = await led_by_n1(cluster, connect)
         assert (await cluster.ask(third, "status"))["safe_to_restart"]
         in_accept(cluster, member)
@@ -242,7 +245,7 @@ async def test_a_halt_is_reported_and_no_other_owner_may_stop():
 
 @virtual()
 async def test_different_rows_are_reported():
-    async with ordered() as (cluster, connect):
+    async with halting() as (cluster, connect):
         await led_by_n1(cluster, connect)
         actor_of(cluster, "n1")._core._host.record_event(16, LogEvent.ROWS_DIFFER, "n3")
         assert cluster.logged("ordered database 16: the rows of n3 differ")
@@ -250,6 +253,15 @@ async def test_different_rows_are_reported():
         found = await finding(cluster, "n2")
         assert found["word"] == "LOOK"
         assert found["headline"].startswith("Node n3 had different rows in ordered database 16")
+
+
+@virtual()
+async def test_other_tests_fail_although_the_cluster_continues():
+    with pytest.RaisesGroup(pytest.RaisesExc(AssertionError, match="planted")):
+        async with ordered() as (cluster, connect):
+            link, *_ = await led_by_n1(cluster, connect)
+            after_commit(cluster, "n1")
+            assert await say(link, "INCR count") == 1
 
 
 def test_a_simulation_fails_although_the_cluster_continues():

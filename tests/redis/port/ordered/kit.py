@@ -1,18 +1,19 @@
 """Connections to database 16 of a simulated cluster."""
 
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, contextmanager, nullcontext
 from unittest.mock import patch
 
 from chaos.simulated.watch import behaviour_of
 from cluster.redis.core.ordered.databases import OrderedDatabases
 from cluster.redis.core.ordered.rows import Rows
 from cluster.redis.ordered.actor import OrderedActor
+from cluster.redis.ordered.log_reports import LogReports
 from tests.redis.core.ordered.wake_ups import run_and_check
 from tests.redis.port.ports import ports, say
 
 
 @asynccontextmanager
-async def ordered(nodes=3, **options):
+async def ordered(nodes=3, *, may_halt=False, **options):
     """Yield a cluster, and a function that connects to database 16 at a node."""
     async with ports(nodes, **options) as (cluster, connect):
 
@@ -21,8 +22,18 @@ async def ordered(nodes=3, **options):
             assert await say(link, f"SELECT {database}") == "OK"
             return link
 
-        with no_lost_wake_ups():
+        with no_lost_wake_ups(), nullcontext() if may_halt else no_halts():
             yield cluster, selected
+
+
+@contextmanager
+def no_halts():
+    """Check that no log fails an assertion. The other owners would hide that from clients."""
+    with patch.object(
+        LogReports, "record_halt", autospec=True, side_effect=LogReports.record_halt
+    ) as halts:
+        yield
+    assert not halts.called, halts.call_args_list
 
 
 @contextmanager
