@@ -28,7 +28,6 @@ VOTE_PAUSE_S: Final = 0.02
 """How long a leader waits for the digests of all owners, and the pause between its requests."""
 VOTE_AGAIN_S: Final = 30.0
 """After a vote without a majority, the same owners cause no further one for so long."""
-OUTVOTED: Final = "its rows differ from those of the majority"
 
 
 class RowComparison:
@@ -100,7 +99,7 @@ class RowComparison:
         self.suspects.clear()
         if host.node in losers:
             self._replica.discard()
-            raise StoreFailedError(OUTVOTED)
+            raise StoreFailedError("its rows differ from those of the majority")
         self.outvoted.update({x: self._statuses[x].life for x in losers})
         yield from ask_all()
 

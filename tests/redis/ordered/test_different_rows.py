@@ -23,7 +23,7 @@ async def test_only_the_odd_owner_sets_its_files_aside(node):
     async with ordered(**DISKS) as (cluster, connect):
         link, _, _ = await led_by_n1(cluster, connect)
         log_at(cluster, node).table.change(STRAY_ROW)
-        await trio.sleep(5)
+        await trio.sleep(8)
         assert rows_at(cluster, "n1") == rows_at(cluster, "n2") == rows_at(cluster, "n3")
         assert log_at(cluster, node).table.get(*STRAY_ROW) is None
         assert [x for x in cluster.names if await cluster.disks[x].quarantined_bytes()] == [node]

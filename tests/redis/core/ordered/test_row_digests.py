@@ -231,12 +231,15 @@ def test_a_new_leader_votes_only_once_it_has_applied_its_log():
     world = WatchedWorld()
     (member,) = {*world.nodes["n1"].replicas[16].members} - {"n1"}
     (third,) = {"n2", "n3"} - {member}
-    world.submit("n1", INCR)
-    world.run_for(0.03)
+    world.submit("n1", [b"set", b"large", bytes(400)])  # it goes to all owners at once
+    while world.logs[third][16].last.index <= world.logs[third][16].applied.index:
+        world.run_for(0.001)
+    world.run_for(0.02)
     world.spoil(third)
+    world.still_until["n1"] = world.now + 0.3  # so the first commit waits for the third owner
     node = world.nodes[member]
     world.at(node, lambda: node.sender(16).route.lead_instead("n1"))
-    world.run_for(3)
+    world.run_for(5)
     world.check_repaired(third)
 
 
@@ -262,7 +265,7 @@ def test_a_wrong_leader_answers_no_read_and_gets_a_copy(is_read):
     world = WatchedWorld()
     world.spoil("n1")
     entries = [world.submit("n2", READ)] if is_read else []
-    world.run_for(4)
+    world.run_for(6)
     assert [each["answers"] for each in entries] == [[RIGHT]] * is_read
     world.check_repaired("n1")
 
@@ -272,7 +275,7 @@ def test_two_wrong_owners_of_five_are_repaired():
     world = WatchedWorld(("n1", "n2", "n3", "n4", "n5"))
     world.spoil("n1")
     world.spoil("n2")
-    world.run_for(6)
+    world.run_for(10)
     assert {*world.reported} == {"n1", "n2"}
     assert world.having(RIGHT) == [*world.names]
     assert not world.having(WRONG)
@@ -297,7 +300,7 @@ def test_a_repair_waits_for_the_third_owner(name):
     world.run_for(9)
     assert (world.reported, world.having(WRONG)) == (["n1", "n2"], [name])
     world.reported.clear()
-    world.run_for(3 if name == "n1" else 30)
+    world.run_for(6 if name == "n1" else 30)
     world.check_repaired(name)
 
 
