@@ -12,8 +12,8 @@ from cluster.redis.core.ordered.transactions import (
     Ending,
     TransactionOutcome,
 )
-from tests.redis.core.ordered import test_hostile_store as hostile
-from tests.redis.core.ordered.test_late_batches import answers_to, calm, note_entries
+from tests.redis.core.ordered.kit import hostile
+from tests.redis.core.ordered.kit.calm import answers_to, calm, note_entries
 
 VALUE = b"v" * 30_000
 TAKE = [b"getdel", b"k"]

@@ -9,10 +9,10 @@ from cluster.redis.core.commands.table import COMMANDS
 from cluster.redis.core.ordered.commands import layout
 from cluster.redis.core.ordered.runtime.limits import OrderedLimits
 from tests.core.log.kit.world import NODES
-from tests.redis.core.ordered import test_hostile_store as hostile
 from tests.redis.core.ordered.commands.run import Store
 from tests.redis.core.ordered.commands.test_growth import filled, names
-from tests.redis.core.ordered.test_late_batches import calm, note_entries
+from tests.redis.core.ordered.kit import hostile
+from tests.redis.core.ordered.kit.calm import calm, note_entries
 
 
 def answer(world, line, *words):

@@ -9,7 +9,7 @@ from cluster.redis.core.commands.table import COMMANDS
 from cluster.redis.core.ordered.rows import STEP_BYTES, Rows, TooManyRowsError
 from cluster.redis.core.ordered.transactions import Ending, Transaction, TransactionKind
 from tests.redis.core.ordered.commands.run import VALUE_MAX, Store
-from tests.redis.core.ordered.test_late_batches import answers_to
+from tests.redis.core.ordered.kit.calm import answers_to
 from tests.redis.core.ordered.test_under_load import at_once, world_with
 
 SIZE_BYTES = 600_000

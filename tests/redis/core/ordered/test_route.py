@@ -3,8 +3,8 @@
 from cluster.core.messages.operations import FailureCode, Refused
 from cluster.redis.core.ordered.sending.route import LeaderRoute
 from tests.core.log.kit.world import NODES
-from tests.redis.core.ordered import test_hostile_store as hostile
-from tests.redis.core.ordered.test_late_batches import (
+from tests.redis.core.ordered.kit import hostile
+from tests.redis.core.ordered.kit.calm import (
     GET,
     INCR,
     CalmWorld,

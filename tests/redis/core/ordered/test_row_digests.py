@@ -18,8 +18,8 @@ from cluster.core.log.table import LEAF_BYTES, RowTable
 from cluster.core.types import hash_of
 from cluster.redis.core.ordered.rows import Rows
 from tests.core.log.kit.tables import SEEDS, random_changes, random_key, reloaded, small_leaves
-from tests.redis.core.ordered.test_hostile_store import check_copies
-from tests.redis.core.ordered.test_late_batches import GET, INCR, CalmWorld, answers_to
+from tests.redis.core.ordered.kit.calm import GET, INCR, CalmWorld, answers_to
+from tests.redis.core.ordered.kit.hostile import check_copies
 
 RIGHT, WRONG = b"right", b"wrong"
 READ = [b"get", b"k"]

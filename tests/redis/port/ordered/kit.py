@@ -8,7 +8,7 @@ from cluster.redis.core.ordered.databases import OrderedDatabases
 from cluster.redis.core.ordered.rows import Rows
 from cluster.redis.ordered.actor import OrderedActor
 from cluster.redis.ordered.log_reports import LogReports
-from tests.redis.core.ordered.wake_ups import run_and_check
+from tests.core.log.kit.wake_ups import run_and_check
 from tests.redis.port.ports import ports, say
 
 
@@ -41,9 +41,9 @@ def no_lost_wake_ups():
     """Check each run of the databases. A failure there would only restart their actor."""
     failures = []
 
-    def run(core):
+    def run(core, real=OrderedDatabases.run):
         try:
-            return run_and_check(core)
+            return run_and_check(core, real)
         except AssertionError as failure:
             failures.append(failure)
             raise

@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from actors.testing import virtual
-from tests.redis.core.ordered.test_late_batches import note_entries
+from tests.redis.core.ordered.kit.calm import note_entries
 from tests.redis.port.ordered.kit import ask, log_at, ordered
 from tests.redis.port.ports import say
 
