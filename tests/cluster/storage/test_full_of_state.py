@@ -138,19 +138,19 @@ async def test_each_call_writes_state_or_cache_unless_it_declares_the_other():
     async def load():
         return 1
 
-    calls = {
-        "set": lambda key, **more: cache.set(key, 1, **more),
-        "set_many": lambda key, **more: cache.set_many({key: 1}, **more),
-        "get_or_load": lambda key, **more: cache.get_or_load(key, load, **more),
-        "add": lambda key, **more: cache.add(key, 1, **more),
-        "add_many": lambda key, **more: cache.add_many({key: 1}, **more),
-        "replace": lambda key, **more: cache.replace(key, 1, **more),
-        "update": lambda key, **more: cache.update(key, lambda _: 1, **more),
-        "incr": lambda key, **more: cache.incr(key, **more),  # noqa: PLW0108 - `cache` is bound later
-        "decr": lambda key, **more: cache.decr(key, **more),
-        "incr_many": lambda key, **more: cache.incr_many({key: 1}, **more),
-    }
     async with memory_cluster(1, **SMALL) as cluster, cluster.client() as cache:
+        calls = {
+            "set": lambda key, **more: cache.set(key, 1, **more),
+            "set_many": lambda key, **more: cache.set_many({key: 1}, **more),
+            "get_or_load": lambda key, **more: cache.get_or_load(key, load, **more),
+            "add": lambda key, **more: cache.add(key, 1, **more),
+            "add_many": lambda key, **more: cache.add_many({key: 1}, **more),
+            "replace": lambda key, **more: cache.replace(key, 1, **more),
+            "update": lambda key, **more: cache.update(key, lambda _: 1, **more),
+            "incr": cache.incr,
+            "decr": cache.decr,
+            "incr_many": lambda key, **more: cache.incr_many({key: 1}, **more),
+        }
         expected = {}
         for name, call in calls.items():
             for evictable in (None, True, False):
@@ -188,7 +188,7 @@ async def test_a_flood_of_set_nx_is_refused_unless_its_database_is_a_cache(datab
             assert set(answers) == {"OK"}
         else:
             assert answers[-1].startswith("-OOM")
-            assert f"Redis database {database}, in keys that begin with ':1:session:'" in answers[-1]
+            assert f"database {database}, in keys that begin with ':1:session:'" in answers[-1]
             assert f"--resp-evict {database}" in answers[-1]
             keys = [f":1:session:{number}" for number in range(answers.count("OK"))]
             assert await say(f"EXISTS {' '.join(keys)}") == len(keys)

@@ -14,7 +14,7 @@ import attrs
 import trio
 
 from chaos._selftest.swarm.trials import state_calls
-from chaos._selftest.swarm.trials.state_calls import Caller, Effect, Interface, StateCall
+from chaos._selftest.swarm.trials.state_calls import Caller, Interface, StateCall, StateEffect
 from chaos.checkers import state
 from chaos.checkers.key_history import CLOCK_ERROR_S
 from chaos.history.operations import Action, Operation, OperationOutcome
@@ -117,7 +117,7 @@ class StateLoad:
 
     def _draw_calls(self, interface: Interface, write: StateCall) -> Iterator[StateCall]:
         rng = self._rng
-        if write.effect is Effect.REPLACES or (write.takes_number and rng.getrandbits(1)):
+        if write.effect is StateEffect.REPLACES or (write.takes_number and rng.getrandbits(1)):
             yield rng.choice(interface.plain_writes)
         yield write
         later = [(write,), interface.plain_writes, interface.others]
@@ -166,21 +166,21 @@ async def connected(
         yield Caller(world, client.cache, link, database, timeout_s)
 
 
-def _as_operation(effect: Effect, size: int, found: bool | None) -> dict[str, Any]:
+def _as_operation(effect: StateEffect, size: int, found: bool | None) -> dict[str, Any]:
     """Return the fields of an `Operation` for a call. `found` is None if it got no answer."""
     value = f"{size} bytes"
     match effect:
-        case Effect.REPLACES | Effect.MODIFIES if found or effect is Effect.REPLACES:
+        case StateEffect.REPLACES | StateEffect.MODIFIES if found or effect is StateEffect.REPLACES:
             return {"action": Action.REPLACE, "value": value, "applied": found, "keep_ttl": True}
-        case Effect.ADDS | Effect.MODIFIES:
+        case StateEffect.ADDS | StateEffect.MODIFIES:
             applied = None if found is None else not found
             return {"action": Action.ADD, "value": value, "applied": applied}
-        case Effect.SETS:
+        case StateEffect.SETS:
             return {"action": Action.SET, "value": value}
-        case Effect.TOUCHES:
+        case StateEffect.TOUCHES:
             return {"action": Action.TOUCH, "found": found}
-        case Effect.EXPIRES:
+        case StateEffect.EXPIRES:
             return {"action": Action.EXPIRE, "found": found}
-        case Effect.DELETES:
+        case StateEffect.DELETES:
             return {"action": Action.DELETE}
     return {"action": Action.GET, "value": "a value" if found else None}

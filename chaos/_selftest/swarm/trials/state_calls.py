@@ -47,7 +47,7 @@ class Caller:
     timeout_s: float
 
 
-class Effect(enum.Enum):
+class StateEffect(enum.Enum):
     """What a call does to a key."""
 
     ADDS = enum.auto()
@@ -78,7 +78,7 @@ class StateCall:
     """
 
     name: str
-    effect: Effect
+    effect: StateEffect
     send: Callable[[Caller, str, str, Any], Awaitable[object]]
     ttls_s: tuple[float | None, ...] = TTLS_S
     evictable: bool | None = None
@@ -137,7 +137,7 @@ def _set(name: str, level: str = "QUORUM", **declared: bool) -> StateCall:
         else:
             await caller.cache.set(key, value, ttl_s, **how)
 
-    return StateCall(name, Effect.SETS, send, level=level, evictable=declared.get("evictable"))
+    return StateCall(name, StateEffect.SETS, send, level=level, evictable=declared.get("evictable"))
 
 
 async def _delete(caller: Caller, key: str, _value: str, _ttl_s: None) -> None:
@@ -179,18 +179,18 @@ async def _lock(caller: Caller, key: str, _value: str, ttl_s: float) -> bool:
     return found
 
 
-_ADD: Final = StateCall("add", Effect.ADDS, _add)
+_ADD: Final = StateCall("add", StateEffect.ADDS, _add)
 PYTHON: Final = Interface(
     writes=(
         _ADD,
-        StateCall("add_many", Effect.ADDS, _add_many),
-        StateCall("update", Effect.MODIFIES, _update, takes_number=True),
+        StateCall("add_many", StateEffect.ADDS, _add_many),
+        StateCall("update", StateEffect.MODIFIES, _update, takes_number=True),
         StateCall(
-            "replace", Effect.REPLACES, lambda c, k, v, _: c.cache.replace(k, v), NO_TTL,
+            "replace", StateEffect.REPLACES, lambda c, k, v, _: c.cache.replace(k, v), NO_TTL,
             takes_number=True,
         ),
-        StateCall("incr", Effect.MODIFIES, _incr, takes_number=True),
-        StateCall("incr_many", Effect.MODIFIES, _incr_many),
+        StateCall("incr", StateEffect.MODIFIES, _incr, takes_number=True),
+        StateCall("incr_many", StateEffect.MODIFIES, _incr_many),
         _set("set(evictable=False)", ATOMIC, evictable=False),
         _set("set_many(evictable=False)", ATOMIC, evictable=False),
     ),
@@ -198,21 +198,22 @@ PYTHON: Final = Interface(
     others=(
         _ADD,
         StateCall(
-            "touch", Effect.TOUCHES, lambda c, k, _, ttl: c.cache.touch(k, ttl), FINITE_TTLS_S,
+            "touch", StateEffect.TOUCHES, lambda c, k, _, ttl: c.cache.touch(k, ttl), FINITE_TTLS_S,
             level="QUORUM",
         ),
         StateCall(
-            "expire", Effect.EXPIRES, lambda c, k, _, ttl: c.cache.expire(k, ttl), level="QUORUM"
+            "expire", StateEffect.EXPIRES, lambda c, k, _, ttl: c.cache.expire(k, ttl),
+            level="QUORUM",
         ),
-        StateCall("delete", Effect.DELETES, _delete, NO_TTL),
+        StateCall("delete", StateEffect.DELETES, _delete, NO_TTL),
     ),
-    look=StateCall("get_entry", Effect.LOOKS, _look, NO_TTL),
+    look=StateCall("get_entry", StateEffect.LOOKS, _look, NO_TTL),
 )  # fmt: skip
 LOCKS: Final = Interface(
     writes=(
-        StateCall("lock", Effect.ADDS, _lock, LOCK_TTLS_S),
-        StateCall("Django lock", Effect.ADDS, _django_lock, (*LOCK_TTLS_S, None)),
-        StateCall("RateLimit", Effect.MODIFIES, _hit, FINITE_TTLS_S),
+        StateCall("lock", StateEffect.ADDS, _lock, LOCK_TTLS_S),
+        StateCall("Django lock", StateEffect.ADDS, _django_lock, (*LOCK_TTLS_S, None)),
+        StateCall("RateLimit", StateEffect.MODIFIES, _hit, FINITE_TTLS_S),
     )
 )
 
@@ -257,11 +258,15 @@ async def _post_incr(caller: Caller, key: str, _value: str, ttl_s: float | None)
 HTTP: Final = attrs.evolve(
     PYTHON,
     writes=(
-        StateCall("PUT If-None-Match", Effect.ADDS, partial(_put, b"if-none-match")),
+        StateCall("PUT If-None-Match", StateEffect.ADDS, partial(_put, b"if-none-match")),
         StateCall(
-            "PUT If-Match", Effect.REPLACES, partial(_put, b"if-match"), NO_TTL, takes_number=True
+            "PUT If-Match",
+            StateEffect.REPLACES,
+            partial(_put, b"if-match"),
+            NO_TTL,
+            takes_number=True,
         ),
-        StateCall("POST incr", Effect.MODIFIES, _post_incr),
+        StateCall("POST incr", StateEffect.MODIFIES, _post_incr),
     ),
 )
 
@@ -274,7 +279,9 @@ _SCRIPTS: Final = {
 }
 
 
-def _redis(commands: str, effect: Effect, if_absent: object = None, **fields: Any) -> StateCall:
+def _redis(
+    commands: str, effect: StateEffect, if_absent: object = None, **fields: Any
+) -> StateCall:
     """Describe a pipeline whose last answer is `if_absent` exactly if the key was absent.
 
     Semicolons separate its commands. `$px` stands for the option that sets the TTL, if any.
@@ -304,38 +311,38 @@ def _redis(commands: str, effect: Effect, if_absent: object = None, **fields: An
     return StateCall(commands.replace("$", ""), effect, send, ttls_s, **fields)
 
 
-_SET_NX: Final = _redis("SET $key $value NX $px", Effect.ADDS, "OK")
+_SET_NX: Final = _redis("SET $key $value NX $px", StateEffect.ADDS, "OK")
 REDIS: Final = Interface(
     writes=(
         _SET_NX,
-        _redis("SETNX $key $value", Effect.ADDS, 1),
-        _redis("MULTI; SET $key $value NX $px; EXEC", Effect.ADDS, ["OK"]),
-        _redis("EVAL $add 1 $key $value", Effect.ADDS, 0),
-        _redis("SET $key $value XX KEEPTTL", Effect.REPLACES, None, takes_number=True),
+        _redis("SETNX $key $value", StateEffect.ADDS, 1),
+        _redis("MULTI; SET $key $value NX $px; EXEC", StateEffect.ADDS, ["OK"]),
+        _redis("EVAL $add 1 $key $value", StateEffect.ADDS, 0),
+        _redis("SET $key $value XX KEEPTTL", StateEffect.REPLACES, None, takes_number=True),
         _redis(
-            "WATCH $key; MULTI; EXISTS $key; SET $key $value KEEPTTL; EXEC", Effect.MODIFIES,
+            "WATCH $key; MULTI; EXISTS $key; SET $key $value KEEPTTL; EXEC", StateEffect.MODIFIES,
             [0, "OK"], takes_number=True,
         ),
-        _redis("INCR $key", Effect.MODIFIES, 1, takes_number=True),
-        _redis("APPEND $key $value", Effect.MODIFIES, len, takes_number=True),
-        _redis("SETBIT $key 4000 1", Effect.MODIFIES, 0),
-        _redis("PFADD $key $value", Effect.MODIFIES, 1),
-        _redis("HSET $key field $value", Effect.MODIFIES, 1),
-        _redis("HINCRBY $key field 1", Effect.MODIFIES, 1),
-        _redis("RPUSH $key $value", Effect.MODIFIES, 1),
-        _redis("SADD $key $value", Effect.MODIFIES, 1),
-        _redis("ZADD $key 1 $value", Effect.MODIFIES, 1),
+        _redis("INCR $key", StateEffect.MODIFIES, 1, takes_number=True),
+        _redis("APPEND $key $value", StateEffect.MODIFIES, len, takes_number=True),
+        _redis("SETBIT $key 4000 1", StateEffect.MODIFIES, 0),
+        _redis("PFADD $key $value", StateEffect.MODIFIES, 1),
+        _redis("HSET $key field $value", StateEffect.MODIFIES, 1),
+        _redis("HINCRBY $key field 1", StateEffect.MODIFIES, 1),
+        _redis("RPUSH $key $value", StateEffect.MODIFIES, 1),
+        _redis("SADD $key $value", StateEffect.MODIFIES, 1),
+        _redis("ZADD $key 1 $value", StateEffect.MODIFIES, 1),
     ),
     plain_writes=(
-        _redis("SET $key $value $px", Effect.SETS),
-        _redis("MSET $key $value", Effect.SETS),
-        _redis("MULTI; SET $key $value $px; EXEC", Effect.SETS),
+        _redis("SET $key $value $px", StateEffect.SETS),
+        _redis("MSET $key $value", StateEffect.SETS),
+        _redis("MULTI; SET $key $value $px; EXEC", StateEffect.SETS),
     ),
     others=(
         _SET_NX,
-        _redis("PEXPIRE $key $ms", Effect.EXPIRES, 0),
-        _redis("MULTI; PERSIST $key; EXISTS $key; EXEC", Effect.EXPIRES, [0, 0]),
-        _redis("DEL $key", Effect.DELETES),
+        _redis("PEXPIRE $key $ms", StateEffect.EXPIRES, 0),
+        _redis("MULTI; PERSIST $key; EXISTS $key; EXEC", StateEffect.EXPIRES, [0, 0]),
+        _redis("DEL $key", StateEffect.DELETES),
     ),
-    look=_redis("EVAL $exists 1 $key", Effect.LOOKS, 0),
+    look=_redis("EVAL $exists 1 $key", StateEffect.LOOKS, 0),
 )  # fmt: skip

@@ -4,8 +4,8 @@ All commands and scripts on a key are one step, whatever stands between them. Co
 run after the writes.
 
 Several keys cannot be read or written at one moment. A transaction on several keys is therefore
-accepted only if all its commands have the same `Access`, other than `ATOMIC`. It is then as weak as
-MGET, MSET or FLUSHDB. Its keys are written in waves, and a wave begins only if the one before it
+accepted only if all its commands have the same `KeyAccess`, other than `ATOMIC`. It is then as weak
+as MGET, MSET or FLUSHDB. Its keys are written in waves, and a wave begins only if the one before it
 has succeeded. This module does no I/O.
 """
 
@@ -48,7 +48,7 @@ _SCRIPT: Final = (b"eval",)
 """Stands for a script among the calls of a step."""
 
 
-class Access(enum.Enum):
+class KeyAccess(enum.Enum):
     """What a command needs from its transaction."""
 
     READ = enum.auto()
@@ -58,15 +58,15 @@ class Access(enum.Enum):
     """Any other write, or a message. It must take effect together with the other commands."""
 
 
-def _access_of(command: RedisCommand, words: Sequence[bytes]) -> Access | None:
+def _access_of(command: RedisCommand, words: Sequence[bytes]) -> KeyAccess | None:
     """Classify a command; None if it uses neither keys nor channels, as PING and SELECT."""
     if "readonly" in command.flags:
-        return Access.READ
+        return KeyAccess.READ
     if is_plain_write(command, words):
-        return Access.PLAIN_WRITE
+        return KeyAccess.PLAIN_WRITE
     if Trait.FLUSHES in command.traits:
-        return Access.FLUSH
-    return Access.ATOMIC if command.is_write or Trait.PUBLISHES in command.traits else None
+        return KeyAccess.FLUSH
+    return KeyAccess.ATOMIC if command.is_write or Trait.PUBLISHES in command.traits else None
 
 
 @attrs.define(eq=False)
@@ -141,7 +141,7 @@ class TransactionPlan:
         self.entries: Final = list[Entry]()
         self.steps: Final = dict[bytes, TransactionStep]()
         self.scripts: Final = list[TransactionStep]()
-        self._accesses: Final = dict[Access, str]()
+        self._accesses: Final = dict[KeyAccess, str]()
         """The name of the first command with each kind of access."""
         self._uses_all_keys = False
 
@@ -211,7 +211,7 @@ class TransactionPlan:
             return None
         if watched:
             return ACROSS_KEYS
-        atomic = self._accesses.get(Access.ATOMIC)
+        atomic = self._accesses.get(KeyAccess.ATOMIC)
         if not atomic and len(self._accesses) == 1:
             return None
         return Problem(
