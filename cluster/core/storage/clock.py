@@ -226,7 +226,7 @@ def marked_stamp(step: bytes, mark: Mark) -> Stamp:
     and above the stamps of earlier steps.
     """
     reading, boot = _STAMP.unpack_from(step)
-    return _STAMP.pack(reading - 1, boot | mark << _MARK_SHIFT)
+    return _STAMP.pack(reading - 1, boot % (1 << _MARK_SHIFT) | mark << _MARK_SHIFT)
 
 
 def mark_of(stamp: Stamp) -> Mark:

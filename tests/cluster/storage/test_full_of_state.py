@@ -78,6 +78,26 @@ async def test_more_state_is_refused_and_everything_else_works():
 
 @pytest.mark.swarm
 @virtual()
+async def test_short_cached_values_in_registers_need_no_room_for_state():
+    async def load():
+        return "v"
+
+    async with memory_cluster(3, **SMALL) as cluster, cluster.client() as cache:
+        with pytest.raises(StoreFull, match="state"):  # noqa: PT012
+            for number in range(60):
+                await cache.add(f"seen:{number}", "v" * 200)
+        long = "k" * 300  # so that none fits into what is left of the share
+        assert await cache.add(f"add:{long}", "v", evictable=True)
+        await cache.set(f"add:{long}", "longer")
+        await cache.get_or_load(f"load:{long}", load, strict=True)
+        assert await cache.get_many([f"add:{long}", f"load:{long}"]) == {
+            f"add:{long}": "longer",
+            f"load:{long}": "v",
+        }
+
+
+@pytest.mark.swarm
+@virtual()
 async def test_expired_counters_make_room_for_new_ones():
     async with memory_cluster(1, **SMALL) as cluster, cluster.client() as cache:
         await fill(cache, ttl=5)
