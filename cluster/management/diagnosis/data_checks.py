@@ -197,7 +197,7 @@ def _memory_use_text(node: NodeAnswers) -> str:
     text = f"{node.id} uses {used} of {size_text(int(node.memory_size_bytes))}"
     if row_bytes := node.status.get("row_bytes"):
         text += f", {size_text(row_bytes)} of it for ordered databases"
-    elif node.status.get("ordered_records"):
+    elif node.status.get("ordered_records", 0) > len(DATABASES) + 1:  # pages, not only registers
         text += f" for ordered databases and {node.status['keys']:,} other keys"
     if gone_bytes := _marker_bytes(node):
         text += f", {size_text(gone_bytes)} of it for tombstones"

@@ -58,7 +58,8 @@ class StateGroup:
         if self.database is None:
             as_cache = "if they are cached data, write them with set or evictable=True"
         else:
-            as_cache = f"if it is only a cache, start all nodes with --resp-evict {self.database}"
+            flag = f"--resp-evict {self.database}"
+            as_cache = f"if all its keys may be evicted, even locks, start all nodes with {flag}"
         return f"{as_cache}; otherwise delete keys, shorten their TTLs, or raise --memory-max"
 
 

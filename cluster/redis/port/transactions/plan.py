@@ -148,7 +148,9 @@ class TransactionPlan:
     def note(self, command: RedisCommand, words: Sequence[bytes]) -> None:
         """Record what a command needs, for `why_refused`. Call this before adding the command."""
         if access := _access_of(command, words):
-            self._accesses.setdefault(access, command.name.upper())
+            name = command.name.upper()
+            is_conditional = access is KeyAccess.ATOMIC and name == "SET"
+            self._accesses.setdefault(access, "a conditional SET" if is_conditional else name)
         self._uses_all_keys |= command.uses_all_keys
 
     def add_answer(self, answer: Answer) -> None:
@@ -217,7 +219,7 @@ class TransactionPlan:
         return Problem(
             "ERR a transaction on several keys is not atomic here, so it must either only read, or "
             "only SET, DEL and EXPIRE without conditions, but this one uses "
-            f"{atomic or ' with '.join(self._accesses.values())}; to send a batch, use "
+            f"{atomic or ' and '.join(self._accesses.values())}; to send a batch, use "
             f"pipeline(transaction=False) or omit MULTI; {SEVERAL_KEYS}",
             cause=ErrorCause.NEEDS_ORDER,
         )
