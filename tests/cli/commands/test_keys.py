@@ -32,15 +32,15 @@ async def test_a_node_has_missed_deletes_and_another_one_writes():
 
 @pytest.mark.slow
 @virtual()
-async def test_through_a_tunnel_to_a_node_that_has_missed_deletes():
+async def test_one_node_alone_lists_no_deleted_keys_but_may_miss_others():
     kept, gone = names("k", 200), names("g", 5)
     async with memory_cluster(3, **NO_REPAIR) as cluster, cluster.client() as cache:
         await cache.set_many(dict.fromkeys(kept + gone, 1), consistency=ALL)
         await without(cluster, "n1", "delete_many", gone)
         cluster.network.faults.partition("shell", ["n2", "n3"])
         ran = await run(cluster, "keys", "--target", "n1:7946")
-        assert (ran.code, sorted(ran.out.decode().split())) == (0, kept)
-        assert "have reached only unresponsive nodes" in ran.err
+        assert (ran.code, sorted(ran.out.decode().split())) == (3, kept)
+        assert "keys may be missing" in ran.err
 
 
 async def test_keys_that_a_majority_lists_are_not_read():
