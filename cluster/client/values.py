@@ -27,10 +27,9 @@ from typing import Any, Final, Literal
 
 import msgpack
 
-from cluster.core.messages.operations import STAMP_FOLLOWS
+from cluster.core.messages.operations import STAMP_FOLLOWS, Purpose
 from cluster.core.storage import record
 from cluster.core.storage.clock import STAMP_BYTES
-from cluster.core.storage.protection import Purpose
 from cluster.core.types import KEY_BYTES_MAX, MS_PER_S, bad_key_length
 from cluster.core.values import Consistency
 from cluster.errors import InvalidKey, InvalidValue, ProtocolError

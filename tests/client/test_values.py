@@ -362,8 +362,8 @@ def test_stamps_print_compare_and_come_back(one, other):
     assert eval(repr(a), {"Stamp": Stamp}) == a
     assert (str(a) < str(b)) == (a < b)
     # The properties give back both halves, apart from the top bits that tell the stamp's kind.
-    notes = a[8] & 0xE0 if a[8] >> 5 in (0b001, 0b100, 0b101) else 0  # final, a lock, or cached
-    notes = 0x90 if a[8] >> 4 == 0b1001 else notes  # protected
+    notes = a[8] & 0xF8 if a[8] >> 3 in (0b10000, 0b10010, 0b10011, 0b10100) else 0  # a purpose
+    notes = 0x20 if a[8] >> 5 == 0b001 else notes  # final
     assert (notes << 56 | a.boot).to_bytes(8, "big") == a[8:]
     level = a[0] & 0x80  # the top bit is that of level LINEARIZABLE
     assert (level << 56 | a.wall_ms << 16 | a.counter).to_bytes(8, "big") == a[:8]

@@ -9,11 +9,10 @@ from chaos._selftest.explore.history import ATOMICS, VARIANTS, WRITES, KeyOperat
 from cluster.client.machine import operation as batch
 from cluster.client.values import has_stamp
 from cluster.core.messages import operations as messages
-from cluster.core.messages.operations import AtomicKind, FailureCode
+from cluster.core.messages.operations import AtomicKind, FailureCode, Purpose
 from cluster.core.storage import record as rec
 from cluster.core.storage.claims import token_of
 from cluster.core.storage.integers import body_of_integer, count_of_body
-from cluster.core.storage.protection import Purpose
 from cluster.core.types import Level, partition_of, partition_shift
 from cluster.errors import InternalError, Timeout
 from cluster.redis.core.commands.calls import answers_in, body_of_calls

@@ -24,9 +24,9 @@ from cluster.cli.terminal.progress import Show
 from cluster.cli.terminal.quoting import quoted_key
 from cluster.config.redis_ports import PortKind
 from cluster.core.key_limits import LISTED_KEYS_MAX
+from cluster.core.messages.operations import Purpose
 from cluster.core.reserved_keys import DATABASES as ORDERED
 from cluster.core.reserved_keys import database_of
-from cluster.core.storage.protection import Purpose
 from cluster.core.types import KEY_BYTES_MAX, WALL_MS_MAX
 from cluster.errors import ConfigError, Forbidden, Unauthorized, Unavailable
 from cluster.management.exports.export_file import PART_BYTES, ExportPart

@@ -28,11 +28,11 @@ from cluster.client.control.key_listing import Control
 from cluster.client.drivers.base import Driver
 from cluster.client.machine.operation import AtomicOperation, BatchOperation, WriteOperation
 from cluster.core.journal.frames import Damage
-from cluster.core.messages.operations import CACHED, RESTORED, RESTORED_OVER, AtomicKind
+from cluster.core.messages.operations import CACHED, RESTORED, RESTORED_OVER, AtomicKind, Purpose
 from cluster.core.reserved_keys import SCRIPT_KEY
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import STAMP_BYTES, ballot, is_ballot
-from cluster.core.storage.protection import Purpose, marked, purpose_of
+from cluster.core.storage.protection import marked, purpose_of
 from cluster.core.types import VALUE_BYTES_MAX, Level
 from cluster.errors import (
     ClusterError,

@@ -34,10 +34,11 @@ from cluster.client.typed_values import unpacked
 from cluster.client.values import ValueCodec
 from cluster.core.journal.frames import Stored
 from cluster.core.key_limits import LISTED_KEYS_MAX
+from cluster.core.messages.operations import Purpose
 from cluster.core.reserved_keys import DATABASES, database_of
 from cluster.core.storage import record as rec
 from cluster.core.storage.members import is_redis_collection
-from cluster.core.storage.protection import Purpose, purpose_of
+from cluster.core.storage.protection import purpose_of
 from cluster.core.types import WALL_MS_MAX, CoreError, check_key
 from cluster.errors import InvalidValue
 from cluster.management.exports.export_file import PART_BYTES, ExportPart

@@ -30,8 +30,7 @@ from cluster.client.values import (
     purpose_for,
     ttl_to_ms,
 )
-from cluster.core.messages.operations import CACHED, PROTECTED, AtomicKind
-from cluster.core.storage.protection import Purpose
+from cluster.core.messages.operations import CACHED, PROTECTED, AtomicKind, Purpose
 from cluster.core.storage.record import body_of, has_value, stamp_of
 from cluster.errors import ClusterError, Contended, InvalidKey, InvalidValue
 

@@ -36,7 +36,7 @@ from cluster.client.values import (
     purpose_for,
     seconds_of,
 )
-from cluster.core.storage.protection import Purpose
+from cluster.core.messages.operations import Purpose
 from cluster.core.storage.record import LOCK_SUFFIX
 from cluster.core.types import KEY_BYTES_MAX
 from cluster.errors import ClusterError

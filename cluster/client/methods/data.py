@@ -37,8 +37,7 @@ from cluster.client.values import (
     purpose_for,
     ttl_to_ms,
 )
-from cluster.core.messages.operations import AtomicKind
-from cluster.core.storage.protection import Purpose
+from cluster.core.messages.operations import AtomicKind, Purpose
 from cluster.core.storage.record import ENCODING_MASK, FLAGS_AT, has_value, stamp_of
 from cluster.errors import ClusterError, InvalidValue
 

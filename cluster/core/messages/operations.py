@@ -142,6 +142,17 @@ RESTORED_OVER: Final = bytes(16) + b"\3"
 """Like `RESTORED`, but an existing value is replaced."""
 
 
+class Purpose(enum.IntEnum):
+    """What a value is for, from the least to the best protected. See `storage.protection`."""
+
+    UNCHANGED = 0
+    """In a request: the caller declares nothing."""
+    CACHE = 1
+    REDIS_STATE = 2
+    """State that only Redis clients have written. It is cache if its database is declared so."""
+    STATE = 3
+
+
 class Origin(enum.IntEnum):
     """Why a record is written to a replica. The numbers are part of the protocol."""
 
@@ -207,7 +218,7 @@ class Write:
     """The client's estimate of the deadline on the receiver's wall clock; 0 if unknown. It is set
     when the request is sent."""
     purpose: int = 0
-    """A `protection.Purpose`, or 0 to keep that of each key. State needs level LINEARIZABLE."""
+    """A `Purpose`, or 0 to keep that of each key. State needs level LINEARIZABLE."""
 
 
 @attrs.define
@@ -308,7 +319,7 @@ class Atomic:
     wall_deadline_ms: int = 0
     """See `Write`."""
     purpose: int = 0
-    """The `protection.Purpose` of the new values. If it is 0, INCREMENT writes state, the condition
+    """The `Purpose` of the new values. If it is 0, INCREMENT writes state, the condition
     of an ADD or the calls of a COMMAND decide, and other kinds keep each key's purpose."""
 
 

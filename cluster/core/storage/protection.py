@@ -15,11 +15,11 @@ addition to its ballot (`record.KEPT`). All nodes therefore store it, forward it
 when they rewrite the register. A value that is not in a register is always cache.
 """
 
-import enum
 import re
 from collections.abc import Collection
 from typing import Final
 
+from cluster.core.messages.operations import Purpose
 from cluster.core.reserved_keys import PREFIX, database_of
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import STAMP_BYTES, Mark, is_ballot, mark_of, marked_stamp
@@ -31,17 +31,6 @@ DIGITS_MAX: Final = 64
 
 _SHORT_BYTES_MAX: Final = 128
 _DECIMAL: Final = re.compile(rb"-?[0-9]+(\.[0-9]+)?\s*")
-
-
-class Purpose(enum.IntEnum):
-    """What a value is for, from the least to the best protected. The numbers are in requests."""
-
-    UNCHANGED = 0
-    """In a request: the caller declares nothing."""
-    CACHE = 1
-    REDIS_STATE = 2
-    """State that only Redis clients have written. It is cache if its database is declared so."""
-    STATE = 3
 
 
 _MARKS: Final = {

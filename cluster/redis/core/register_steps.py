@@ -5,9 +5,10 @@ from functools import partial
 from typing import Final
 
 from cluster.core.commands import ExecuteCalls, KeyCommands
+from cluster.core.messages.operations import Purpose
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import STAMP_BYTES
-from cluster.core.storage.protection import Purpose, inherited_purpose, marked
+from cluster.core.storage.protection import inherited_purpose, marked
 from cluster.core.types import Stamp
 from cluster.redis.core.commands.answers import Answer, Problem
 from cluster.redis.core.commands.calls import (

@@ -3,11 +3,10 @@
 from unittest.mock import patch
 
 from cluster.client.methods import data
-from cluster.core.messages.operations import AtomicKind
+from cluster.core.messages.operations import AtomicKind, Purpose
 from cluster.core.replicator.paxos import atomic
 from cluster.core.reserved_keys import database_of
 from cluster.core.storage import protection, table
-from cluster.core.storage.protection import Purpose
 from cluster.redis.core import register_steps
 
 

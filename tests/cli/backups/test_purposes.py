@@ -6,7 +6,8 @@ import pytest
 
 from actors.testing import virtual
 from cluster.cli.backups.importing import record_of
-from cluster.core.storage.protection import Purpose, purpose_of
+from cluster.core.messages.operations import Purpose
+from cluster.core.storage.protection import purpose_of
 from tests.cli.backups.test_backup import bodies, run
 from tests.cli.backups.test_from_redis import URL, Redis
 from tests.cli.backups.test_restore import set_aside, states

@@ -19,7 +19,7 @@ from chaos.world import World
 from cluster.cli.backups.importing import Importer, record_of
 from cluster.cli.shell import Shell
 from cluster.client import Cache
-from cluster.core.storage.protection import Purpose
+from cluster.core.messages.operations import Purpose
 from cluster.core.storage.record import STR
 from cluster.environment import random_stream
 from cluster.errors import ClusterError

@@ -30,6 +30,7 @@ from cluster.core.messages.operations import (
     ClientRequest,
     Delete,
     Expire,
+    Purpose,
     Read,
     Touch,
     Write,
@@ -48,7 +49,6 @@ from cluster.core.storage.integers import (
     count_of_body,
     integer_of_body,
 )
-from cluster.core.storage.protection import Purpose
 from cluster.core.storage.record import NO_EXPIRY
 from cluster.core.storage.sealing import seal
 from cluster.core.types import NO_STAMP, Stamp

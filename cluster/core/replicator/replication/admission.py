@@ -20,6 +20,7 @@ from cluster.core.messages.operations import (
     FailureCode,
     FailureDetail,
     Origin,
+    Purpose,
     Read,
     Refused,
     Touch,
@@ -35,7 +36,6 @@ from cluster.core.storage import record as rec
 from cluster.core.storage.clock import STAMP_BYTES, is_ballot, stamps_in
 from cluster.core.storage.integers import integer_of_body
 from cluster.core.storage.memory.limit import MemoryLimit
-from cluster.core.storage.protection import Purpose
 from cluster.core.types import KEY_BYTES_MAX, WALL_MS_MAX, Level, bad_key_length
 
 RETRY_AFTER_MS: Final = 50

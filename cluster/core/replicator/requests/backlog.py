@@ -34,6 +34,7 @@ from cluster.core.messages.operations import (
     AtomicKind,
     ClientRequest,
     FailureCode,
+    Purpose,
     Refused,
     Write,
 )
@@ -47,7 +48,6 @@ from cluster.core.replicator.paxos.protected_room import ProtectedRoom
 from cluster.core.replicator.requests.reply_cache import SessionReplies
 from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage.memory.limit import MemoryLimit
-from cluster.core.storage.protection import Purpose
 from cluster.core.storage.record import (
     ENCODING_BYTES,
     EXPIRY_BYTES,

@@ -10,9 +10,10 @@ from typing import Final
 
 import attrs
 
+from cluster.core.messages.operations import Purpose
 from cluster.core.reserved_keys import OTHER_DATABASE, database_of
 from cluster.core.storage.clock import LOWEST_BALLOT
-from cluster.core.storage.protection import Purpose, purpose_of
+from cluster.core.storage.protection import purpose_of
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES, RecordTable
 
 SAMPLED_MAX: Final = 500

@@ -10,7 +10,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.core.messages.operations import Delete, FailureCode, Refused, Write, WriteReply
+from cluster.core.messages.operations import (
+    Delete,
+    FailureCode,
+    Purpose,
+    Refused,
+    Write,
+    WriteReply,
+)
 from cluster.core.replicator.eviction.evictor import PATIENCE_MS, deciding_owner
 from cluster.core.replicator.eviction.victims import VictimSampler, eviction_marker
 from cluster.core.ring.decisions import begin
@@ -19,7 +26,7 @@ from cluster.core.storage import record as rec
 from cluster.core.storage.clock import EVICTED_ABOVE, above, ballot, hlc_of, stamp
 from cluster.core.storage.memory.limit import MemoryLimit, make_memory_limit, make_table
 from cluster.core.storage.memory.popularity import SAMPLED
-from cluster.core.storage.protection import Purpose, marked
+from cluster.core.storage.protection import marked
 from cluster.core.storage.record import check, make
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
 from cluster.core.types import COUNTER_BITS, Level

@@ -6,13 +6,12 @@ expected body, or a zero byte and the expected stamp; if it is empty, any value 
 
 import pytest
 
-from cluster.core.messages.operations import CACHED
+from cluster.core.messages.operations import CACHED, Purpose
 from cluster.core.replicator.common.request import ATOMIC, PendingRequest, RequestStage
 from cluster.core.replicator.paxos.atomic import Act, AtomicStep, below, execute_steps
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import Mark, ballot, marked_stamp, stamp
 from cluster.core.storage.integers import INTEGER_MAX, INTEGER_MIN, body_of_integer, integer_of_body
-from cluster.core.storage.protection import Purpose
 from cluster.core.types import Level
 
 WALL_MS = 1_000_000

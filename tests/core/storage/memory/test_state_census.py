@@ -2,10 +2,11 @@
 
 import pytest
 
+from cluster.core.messages.operations import Purpose
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import ballot, stamp
 from cluster.core.storage.memory.state_census import StateGroup, largest_group
-from cluster.core.storage.protection import Purpose, marked
+from cluster.core.storage.protection import marked
 from cluster.core.storage.table import RecordTable
 
 

@@ -7,14 +7,14 @@ from itertools import pairwise
 import msgpack
 import pytest
 
-from cluster.core.messages.operations import CACHED, PROTECTED, RESTORED, RESTORED_OVER
+from cluster.core.messages.operations import CACHED, PROTECTED, RESTORED, RESTORED_OVER, Purpose
 from cluster.core.replicator.paxos.acceptor import STRIDE
 from cluster.core.replicator.paxos.atomic import Act, AtomicStep, execute_steps
 from cluster.core.storage import claims
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import ballot, boot_of, hlc_of, stamp
 from cluster.core.storage.integers import body_of_integer
-from cluster.core.storage.protection import Purpose, adds_data, is_state, must_keep, purpose_of
+from cluster.core.storage.protection import adds_data, is_state, must_keep, purpose_of
 from cluster.core.storage.table import RecordTable
 from cluster.core.types import COUNTER_BITS
 from cluster.redis.core.commands.calls import body_of_calls, version_of
