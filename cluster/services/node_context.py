@@ -26,6 +26,10 @@ class LogFunction(Protocol):
     def __call__(self, level: str, text: str, *, peer: str = "", depth: int = 1) -> bool: ...  # noqa: D102
 
 
+class BugListeners(list[Callable[[str], None]]):
+    """Each is told of a bug that the node survives without a crash, so that tests fail."""
+
+
 @attrs.frozen(kw_only=True)
 class NodeContext:
     """Shared by all actors of one node.
@@ -53,7 +57,7 @@ class NodeContext:
         ring_changes: the subscribers to the ring; see `FollowedRing`.
         peer_changes: the subscribers to the reachability of peers; see `FollowedPeers`.
         member_changes: the subscribers to the whole member list.
-        on_bug: each is told of a bug that the node survives without a crash, so that tests fail.
+        on_bug: see `BugListeners`.
         client_failures: records the refusals, failed calls and disconnects on all ports.
     """
 
@@ -75,7 +79,7 @@ class NodeContext:
     ring_changes: Subscribers[RingChanged] = attrs.field(factory=Subscribers)
     peer_changes: Subscribers[PeerNews] = attrs.field(factory=Subscribers)
     member_changes: Subscribers[MembersChanged] = attrs.field(factory=Subscribers)
-    on_bug: list[Callable[[str], None]] = attrs.field(factory=list)
+    on_bug: BugListeners = attrs.field(factory=BugListeners)
     client_failures: ClientFailures = attrs.field()
 
     @client_failures.default

@@ -30,7 +30,7 @@ ALLOWED = {
     ),
     "plug-in errors and actor crashes are telemetry like the log, and only reports read them": (
         "*",
-        "PluginFailures ActorHealth",
+        "PluginFailures ActorHealth BugListeners",
     ),
     "clock, network and disk are the machine's": (
         "*",

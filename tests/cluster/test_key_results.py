@@ -81,7 +81,7 @@ async def test_an_eviction_is_not_shown_as_an_expiry(traces, method):
     limits = {"memory_max_bytes": 65_536, "value_max_bytes": 4_096}
     async with memory_cluster(**limits) as cluster, cluster.client() as cache, traces.of(cluster):
         for key in keys:
-            await getattr(cache, method)(key, "." * 3000, ttl=600)
+            await getattr(cache, method)(key, "." * 3000, ttl=600, evictable=True)
         await trio.sleep(1)
         gone = set(keys) - set(await cache.get_many(keys))
     assert gone
