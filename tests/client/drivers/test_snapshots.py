@@ -126,6 +126,9 @@ async def test_a_client_whose_frames_were_lost_does_not_take_itself_for_a_copy(m
 
 @pytest.mark.slow
 def test_copies_on_asyncio_never_get_the_outcome_of_each_other(monkeypatch):
+    # After a slow handshake the original would send a probe, which reveals the copy too early.
+    monkeypatch.setattr("cluster.client.machine.probing.NEAR_S", 60.0)
+
     async def main(address):
         with monkeypatch.context() as same_memory:
             same_memory.setattr(

@@ -151,7 +151,7 @@ async def test_people_get_one_line_for_the_checks_that_have_passed():
     short = (await world.run("doctor", for_people=True)).out
     assert b"WRONG" in short
     assert b"Clocks" not in short
-    assert short.endswith(b"ok: 23 of 24 checks have passed; --all lists them\n")
+    assert short.endswith(b"ok: 24 of 25 checks have passed; --all lists them\n")
     assert b"Clocks" in (await world.run("doctor", "--all", for_people=True)).out
 
 
