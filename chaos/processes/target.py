@@ -121,6 +121,7 @@ class TargetWorld(RemoteWorld):
     hang_disk = _refused("hang_disk", _SIMULATION)
     full_disk = _refused("full_disk", _SIMULATION)
     lose_disk = _refused("lose_disk", _SIMULATION)
+    limit_disk = _refused("limit_disk", _SIMULATION)
     replace_disk = _refused("replace_disk", _SIMULATION)
     copy_disk = _refused("copy_disk", _SIMULATION)
     restore_disk = _refused("restore_disk", _SIMULATION)

@@ -616,6 +616,15 @@ class SimulatedWorld(World):
 
     # ------------------------------------------------------------------ disks
 
+    def limit_disk(self, node: str, size_bytes: int) -> None:
+        """Resize the disk of a node."""
+        if self.node(node) not in self.cluster.disks:
+            super().limit_disk(node, size_bytes)  # raises, since there is no disk
+        if not isinstance(size_bytes, int) or size_bytes < 0:
+            raise NotPossible(f"limit_disk needs a number of bytes, not {size_bytes!r}")
+        self.cluster.limit_disk(node, size_bytes)
+        self.event("fault", f"the disk of {node} has room for {size_bytes:,} bytes", node)
+
     def replace_disk(self, node: str) -> None:
         """Give a node that is down an empty disk."""
         self._put_in_disk(node, None, f"{node} gets an empty disk")

@@ -178,6 +178,10 @@ class World(Application, RedisFaults, OpenLoads, Changes, Settling):
             if self.states[node] == CRASHED:
                 await self.restart(node)
 
+    def limit_disk(self, node: str, size_bytes: int) -> None:
+        """Resize a node's disk. All its files share that room, and existing ones are kept."""
+        raise NotPossible(f"node {self.node(node)} has no simulated disk of {size_bytes} bytes")
+
     def replace_disk(self, node: str) -> None:
         """Give a stopped node an empty disk."""
         raise NotPossible(f"node {self.node(node)} has no simulated disk")

@@ -39,6 +39,7 @@ FAULTS = {
         "reorder", "slow_link", "busy_nodes", "lag", "limit_cpu", "stop_node", "power_cut",
         "outage", "crash_actor", "fill_mailbox", "freeze_actor", "slow_actor", "clone", "full_disk",
         "hang_disk", "lose_disk", "slow_disk", "copy_disk", "replace_disk", "restore_disk",
+        "limit_disk",
     ),
 }  # fmt: skip
 """The methods that docs/chaos/faults.md describes, so that their signatures are enough."""

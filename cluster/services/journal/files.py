@@ -7,6 +7,7 @@ Everything that may wait for a disk is done in a thread.
 import contextlib
 import copy
 import os
+import shutil
 import time
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -16,6 +17,7 @@ from typing import Final, Protocol
 import trio
 
 from cluster.core.journal.disk_errors import disk_remedy
+from cluster.core.journal.disk_space import DiskSpace
 from cluster.core.journal.frames import Stored
 from cluster.errors import ConfigError
 from cluster.services.journal.appender import Appender, FileAppender, needing_a_thread
@@ -62,6 +64,9 @@ class JournalFiles(Protocol):
 
     async def sizes(self) -> list[tuple[int, int]]:
         """Return the numbers of the segments, ascending, with their bytes."""
+
+    async def space(self) -> DiskSpace:
+        """Measure the disk, which all series share."""
 
     async def check_in_place(self) -> None:
         """Raise if the directory was deleted or replaced. Other methods would use a new one."""
@@ -138,6 +143,11 @@ class Directory:
     async def sizes(self) -> list[tuple[int, int]]:
         """Return the numbers of the segments, ascending, with their bytes."""
         return await self._in_thread(self._sizes)
+
+    async def space(self) -> DiskSpace:
+        """Measure the disk, which all series share."""
+        usage = await self._in_thread(partial(shutil.disk_usage, self._path))
+        return DiskSpace(usage.total, usage.free)
 
     async def check_in_place(self) -> None:
         """Raise if the directory was deleted or replaced. Other methods would use a new one."""

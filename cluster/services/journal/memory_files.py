@@ -16,11 +16,14 @@ from typing import Final
 import attrs
 import trio
 
+from cluster.core.journal.disk_space import DiskSpace
 from cluster.services.journal.appender import Append, Appender
 from cluster.services.journal.files import DAMAGED, JOURNAL, OLD, VOID
 
 ALLOCATED_BYTES: Final = 512
 """Like the constant of `frames`, but in proportion to the small tables of simulations."""
+SIZE_BYTES: Final = 1 << 40
+"""The size of a disk unless another is set."""
 
 
 @attrs.define
@@ -44,9 +47,10 @@ class _File:
 
 
 class MemoryFiles:
-    """The segments of a journal in memory. The other series share its faults and power cuts.
+    """The segments of a journal in memory. The other series share its size, faults and power cuts.
 
     Attributes:
+        size_bytes: the room for all files of all series, including the quarantined ones.
         latency_s: how long each access takes while the disk is well.
         delay_s: how much longer it takes now.
         failure: error number of each access; 0: none fails. With `errno.ENOSPC`, only writes do.
@@ -56,8 +60,11 @@ class MemoryFiles:
         others: the other series on this disk, by name.
     """
 
-    def __init__(self, crashes: int = 0, latency_s: float = 0.0) -> None:
+    def __init__(
+        self, crashes: int = 0, latency_s: float = 0.0, size_bytes: int = SIZE_BYTES
+    ) -> None:
         """Start empty."""
+        self.size_bytes = size_bytes
         self.crashes: Final = crashes
         self.latency_s: Final = latency_s
         self.disk_s = 0.0
@@ -79,7 +86,7 @@ class MemoryFiles:
 
         Later writes of the crashed node do not change the returned disk.
         """
-        disk = MemoryFiles(self.crashes + 1, self.latency_s)
+        disk = MemoryFiles(self.crashes + 1, self.latency_s, self.size_bytes)
         self._copy_after_crash(disk, rng)
         for name, other in self.others.items():
             other._copy_after_crash(disk.series(name), rng)
@@ -106,6 +113,29 @@ class MemoryFiles:
             for name, each in {JOURNAL: self, **self.others}.items()
             if (numbers := [*each._files, *(number for number, _ in each.aside)])
         }
+
+    @property
+    def used_bytes(self) -> int:
+        """The room that all files on this disk take."""
+        return sum(
+            sum(len(file.data) for file in each._files.values())
+            + sum(map(len, each.aside.values()))
+            for each in (self._disk, *self._disk.others.values())
+        )
+
+    @property
+    def _free_bytes(self) -> int:
+        disk = self._disk
+        return 0 if disk.failure == errno.ENOSPC else max(0, disk.size_bytes - disk.used_bytes)
+
+    async def space(self) -> DiskSpace:
+        """Measure the disk. That takes no time, since a file system has these numbers in memory."""
+        await trio.lowlevel.checkpoint()
+        return DiskSpace(self._disk.size_bytes, self._free_bytes)
+
+    def _failure_of(self, content: bytes) -> int:
+        """Return the error number of writing this now; 0 if it succeeds."""
+        return self._disk.failure or (errno.ENOSPC if len(content) > self._free_bytes else 0)
 
     @property
     def wasted_bytes(self) -> int:
@@ -199,7 +229,7 @@ class MemoryFiles:
     async def create(self, number: int, content: bytes) -> None:
         """Begin a segment, and sync it with its name; one of this number is replaced."""
         await self._wait()
-        failure = self._disk.failure
+        failure = self._failure_of(content)
         data = bytearray(b"" if failure else content)
         await self._name(number, _File(data, synced=len(data)))
         if failure:  # though it has ended meanwhile
@@ -212,9 +242,10 @@ class MemoryFiles:
     async def append(self, number: int, content: bytes) -> None:
         """Add to a segment, without a sync."""
         await self._wait()
-        file, failure = self._file(number), self._disk.failure
+        file, failure = self._file(number), self._failure_of(content)
         file.has_zeros = True
-        file.data += content[: len(content) // 2] if failure else content
+        fitting_bytes = len(content) // 2 if self._disk.failure else self._free_bytes
+        file.data += content[:fitting_bytes]
         if failure:
             file.is_torn = failure == errno.ENOSPC
             raise OSError(failure, os.strerror(failure))

@@ -20,6 +20,7 @@ ARGUMENTS = {
     "rate": 0.5,
     "share": 0.5,
     "bytes_per_second": 10_000,
+    "size_bytes": 1 << 30,
 }
 ENDINGS = {"heal", "resume"}
 FAULTS = [
@@ -29,7 +30,7 @@ FAULTS = [
         for name, member in vars(kind).items()
         if inspect.isfunction(member) and not name.startswith("_")
     ),
-    *("crash", "stop_node", "power_cut", "outage", "replace_disk", "restore_disk"),
+    *("crash", "stop_node", "power_cut", "outage", "replace_disk", "restore_disk", "limit_disk"),
 ]
 """A new method of these classes is tested without being listed."""
 
