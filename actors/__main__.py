@@ -231,7 +231,7 @@ def _show_key(args: argparse.Namespace) -> int:
     if older := ", ".join(sorted({each.node for each in headers if not each.has_keys})):
         warnings.append(f"events may be missing: {older} ran a release that traced few keys")
     source = files_as_source([reader.path for reader in readers], errors, hops=True, keys=True)
-    keys = list(map(key_view.key_of, args.key))
+    keys = [key_view.key_of(source.vocabulary.recorded_key(each)) for each in args.key]
     nodes = {each.node for each in headers}
     suffixes = tuple(map(str.encode, source.vocabulary.lock_suffixes))
     locks = [key + suffix for key in keys for suffix in suffixes]

@@ -88,6 +88,7 @@ class Vocabulary:
         refusals: The outcomes of calls that were refused because nodes were unreachable.
         bulk_deletes: The calls that delete keys which they do not name.
         lock_suffixes: Appended to a key, these give the keys of its locks.
+        key_prefixes: Prefixes of recorded keys, each with one of `key_aliases`, which people use.
         omissions: The decisions whose amount counts failed calls that have no record.
     """
 
@@ -106,6 +107,8 @@ class Vocabulary:
     bulk_deletes: tuple[str, ...] = attrs.field(default=(), converter=_names)
     lock_suffixes: tuple[str, ...] = attrs.field(default=(), converter=_names)
     omissions: tuple[str, ...] = attrs.field(default=(), converter=_names)
+    key_prefixes: tuple[str, ...] = attrs.field(default=(), converter=_names)
+    key_aliases: tuple[str, ...] = attrs.field(default=(), converter=_names)
 
     def __or__(self, other: Self) -> Self:
         """Combine two vocabularies. The second one's terms take priority."""
@@ -120,6 +123,13 @@ class Vocabulary:
     def end_of(self, code: str) -> str:
         """Return the code that ends a decision; empty if there is none."""
         return next((end for end, term in self.terms.items() if code in term.ends), "")
+
+    def recorded_key(self, name: str) -> str:
+        """Return a key as it is recorded, also if its name begins with an alias."""
+        for prefix, alias in zip(self.key_prefixes, self.key_aliases, strict=False):
+            if name.startswith(alias):
+                return prefix + name.removeprefix(alias)
+        return name
 
     def is_request(self, message: str) -> bool:
         """Whether a message brings a client's request to a node."""

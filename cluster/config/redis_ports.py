@@ -5,7 +5,7 @@ from typing import ClassVar
 
 import attrs
 
-from cluster.core.reserved_keys import DATABASES, EVENT_LETTERS
+from cluster.core.reserved_keys import DATABASES, EVENT_LETTERS, database_label
 from cluster.parsing.option_table import option, size, switch
 from cluster.parsing.values import OFF, completed, either, host_port, name, one_of
 
@@ -25,6 +25,14 @@ class PortKind(StrEnum):
     def databases(self) -> range:
         """The databases of the cluster that its clients select by 0, 1 and so on."""
         return DATABASES if self is PortKind.ORDERED else range(DATABASES.stop)
+
+
+def database_number(text: str) -> int:
+    """Parse a database as tools name it, such as `ordered 0`, or its number from 0 to 31."""
+    for number in range(DATABASES.stop):
+        if text in {str(number), database_label(number)}:
+            return number
+    raise ValueError("give 'ordered 0' to 'ordered 15', or a database of the cache port, 0 to 31")
 
 
 def _event_letters(text: str) -> str:

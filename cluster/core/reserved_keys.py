@@ -38,7 +38,7 @@ REDIS_PREFIX: Final = b"redis-"
 
 WHY_CLOSED: Final = (
     "keys that begin with \\xffordered: are the storage of the ordered databases: access them "
-    "through the Redis port, as databases 16 to 31"
+    "through the ordered port"
 )
 
 DATABASES: Final = range(16, 32)
@@ -87,8 +87,35 @@ def reserved_prefix(key: bytes) -> bytes:
 
 
 def database_label(database: int) -> str:
-    """Return an ordered database's display name, including its number on the ordered port."""
-    return f"{database} ({database - DATABASES.start} at the ordered port)"
+    """Return a database's name for people, with the number that its clients select."""
+    return f"ordered {database - DATABASES.start}" if database in DATABASES else str(database)
+
+
+NAME_PREFIXES: Final = {number: b"redis-db%d:" % number for number in DATABASES}
+"""Precede the keys of ordered databases in JSON, traces, backups and the rules of identities."""
+SHOWN_PREFIXES: Final = {number: f"{database_label(number)}:".encode() for number in DATABASES}
+"""Replace those prefixes for people, as in `ordered 0:celery`."""
+
+
+def split_name(name: bytes) -> tuple[int | None, bytes]:
+    """Return the ordered database that a name begins with in either form, and the rest."""
+    for prefixes in (NAME_PREFIXES, SHOWN_PREFIXES):
+        for database, prefix in prefixes.items():
+            if name.startswith(prefix):
+                return database, name.removeprefix(prefix)
+    return None, name
+
+
+def shown_name(name: bytes) -> bytes:
+    """Return the name of a key as people see it."""
+    database, key = split_name(name)
+    return name if database is None else SHOWN_PREFIXES[database] + key
+
+
+def stored_name(name: bytes) -> bytes:
+    """Return the name of a key as programs see it."""
+    database, key = split_name(name)
+    return name if database is None else NAME_PREFIXES[database] + key
 
 
 def cuts_a_name(prefix: bytes) -> bool:

@@ -16,6 +16,7 @@ from typing import Final
 import trio
 
 from cluster.config.redis_ports import PortKind
+from cluster.core.reserved_keys import database_label
 from cluster.errors import ClusterError, Unavailable
 from cluster.redis.channels import ChannelListener, Channels
 from cluster.redis.core.commands.answers import OK, encoded
@@ -107,7 +108,7 @@ class KeyspaceEvents:
         outcome = await ask(ordered_ref(self._node), request, timeout_s)
         if [*outcome.answers] != [encoded(OK)]:
             why = "its leader could not load the setting of keyspace events"
-            raise Unavailable(f"ordered database {database}: {why}")
+            raise Unavailable(f"database {database_label(database)}: {why}")
 
     # ------------------------------------------------------------------ events
 

@@ -9,6 +9,7 @@ import enum
 from typing import Final
 
 from actors.calls import Cause, Term, Vocabulary
+from cluster.core.reserved_keys import NAME_PREFIXES, SHOWN_PREFIXES
 from cluster.core.storage.record import LOCK_SUFFIX
 
 
@@ -257,5 +258,7 @@ VOCABULARY: Final = Vocabulary(
     refusals=["unavailable"],
     bulk_deletes=["clear"],
     lock_suffixes=[LOCK_SUFFIX.decode()],
+    key_prefixes=map(bytes.decode, NAME_PREFIXES.values()),
+    key_aliases=map(bytes.decode, SHOWN_PREFIXES.values()),
     omissions=[Decision.CALLS_OMITTED.code],
 )

@@ -121,7 +121,7 @@ async def test_redis_commands_are_listed_under_the_database_that_they_ran_in(tra
             await say(link, command)
     expected = {
         "k": ["SET"], "redis-db2:k": ["MSET", "SET"], "redis-db3:k": ["DEL"],
-        "redis-db16:k": ["LPUSH", "LPOP"],
+        "redis-db16:k": ["LPUSH", "LPOP"], "ordered 0:k": ["LPUSH", "LPOP"],
     }  # fmt: skip
     for key, names in expected.items():
         rows = [row for row in traces.history(key) if row["event"].startswith("Redis ")]

@@ -94,7 +94,7 @@ async def test_the_runbook_rescues_a_single_node(fault, tmp_path):
         assert "n1 cannot save changes, because its disk" in cause
         assert sorted(line.partition("unsaved: ")[2] for line in unsaved) == [
             "delete order:6",
-            "last commit of ordered database 16 (0 at the ordered port)",
+            "last commit of database ordered 0",
             "write order:5",
         ]
         async with trio.open_nursery() as nursery:

@@ -64,7 +64,7 @@ _DJANGO_KEY: Final = re.compile(rb"[^:]*:\d+:")
 """Django's keys begin with `KEY_PREFIX` and a version."""
 _NO_FIELD_EXPIRY: Final = re.compile("unknown command|needs an ordered database", re.IGNORECASE)
 """How Redis before 7.4, and the cache port of a node, refuse HPEXPIRETIME."""
-_NEEDS_ORDER: Final = "needs an ordered database: import with --database 16, or --ordered"
+_NEEDS_ORDER: Final = "needs an ordered database: import with --ordered"
 MEMBER_BYTES: Final = 1024
 """Guessed size of a member, by which the values are divided that Redis has to hold ready."""
 SCORE_BYTES_MAX: Final = 32

@@ -29,7 +29,7 @@ from cluster.client.drivers.base import Driver
 from cluster.client.machine.operation import AtomicOperation, BatchOperation, WriteOperation
 from cluster.core.journal.frames import Damage
 from cluster.core.messages.operations import CACHED, RESTORED, RESTORED_OVER, AtomicKind, Purpose
-from cluster.core.reserved_keys import SCRIPT_KEY
+from cluster.core.reserved_keys import SCRIPT_KEY, shown_name
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import STAMP_BYTES, ballot, is_ballot
 from cluster.core.storage.protection import marked, purpose_of
@@ -226,7 +226,7 @@ class Importer:
 
     def _refuse(self, field: str, key: bytes, why: str) -> None:
         self._count(field, 1)
-        self._report(f"{quoted_key(key)} is not restored: {why}")
+        self._report(f"{quoted_key(shown_name(key))} is not restored: {why}")
 
     async def write(self, part: ExportPart, retry: Retry) -> None:
         """Store the keys of one part that are wanted, fit and have not expired.

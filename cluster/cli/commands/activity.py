@@ -12,6 +12,7 @@ from cluster.cli.parsing import Commands, checked
 from cluster.cli.shell import Shell
 from cluster.client.control.answers import bytes_of, lacks_quorum
 from cluster.core.messages.operations import FailureDetail
+from cluster.core.reserved_keys import shown_name
 from cluster.core.telemetry.calls import SLOW_S
 from cluster.errors import ClusterError, Unavailable
 from cluster.parsing.values import between, whole
@@ -133,8 +134,8 @@ def _show(shell: Shell, bodies: Sequence[Any], columns: Sequence[str], rows: Seq
 
 def _cell(column: str, value: Any) -> Any:
     if column == "key":
-        return bytes_of(value)
-    return b" ".join(map(bytes_of, value)) if column == "keys" else value
+        return shown_name(bytes_of(value))
+    return b" ".join(_cell("key", each) for each in value) if column == "keys" else value
 
 
 def busiest_keys(bodies: Iterable[Any]) -> list[Row]:

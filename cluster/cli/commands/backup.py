@@ -51,9 +51,9 @@ from cluster.cli.shell import Shell
 from cluster.cli.terminal.output import write
 from cluster.cli.terminal.progress import Show, shown_progress
 from cluster.cli.terminal.quoting import unquoted_prefix
-from cluster.config.redis_ports import PortKind
+from cluster.config.redis_ports import PortKind, database_number
 from cluster.core.journal.frames import Stored
-from cluster.core.reserved_keys import DATABASES
+from cluster.core.reserved_keys import DATABASES, database_label, stored_name
 from cluster.core.types import CoreError
 from cluster.errors import ClusterError, ConfigError, Forbidden, Unavailable
 from cluster.gateway.own_client import ClientStore
@@ -121,10 +121,10 @@ def add_commands(commands: Commands) -> None:
     )
     load.add_argument(
         "--database",
-        type=checked(between(whole, "0", str(DATABASES[-1]))),
-        metavar="N",
-        help="store the keys of one Redis database in database N; 16 to 31 are the ordered ones, "
-        "which task queues need",
+        type=checked(database_number),
+        metavar="DATABASE",
+        help="store the keys of one Redis database in this one, such as 'ordered 0', or 1 for the "
+        "cache port",
     )
     load.add_argument(
         "--ordered",
@@ -179,8 +179,8 @@ def add_commands(commands: Commands) -> None:
             help="allow a target that has keys, and replace their values, even newer ones",
         )
     for each in (export, load, restore):
-        text = "only keys with this prefix"
-        each.add_argument("--prefix", type=unquoted_prefix, metavar="TEXT", default=b"", help=text)
+        text = "only keys with this prefix, such as 'ordered 0:' for that database"
+        each.add_argument("--prefix", type=_prefix, metavar="TEXT", default=b"", help=text)
 
 
 # ------------------------------------------------------------------ export
@@ -410,15 +410,16 @@ async def _import_file(
     return _report_missing(shell, lacking, "imported") or code
 
 
+def _prefix(text: str) -> bytes:
+    return stored_name(unquoted_prefix(text))
+
+
 async def _import_redis(shell: Shell, arguments: argparse.Namespace) -> int:
     url = parse_url(arguments.file)
     if arguments.from_byte:
         raise ConfigError("import: --from-byte needs a file")
-    port = PortKind.ORDERED if arguments.ordered else PortKind.ALL
-    if (arguments.database or 0) >= len(port.databases):
-        raise ConfigError(
-            f"import: with --ordered, --database must be 0 to {len(port.databases) - 1}"
-        )
+    is_named = arguments.database in DATABASES  # its number already says that it is ordered
+    port = PortKind.ORDERED if arguments.ordered and not is_named else PortKind.ALL
     retry = retrying(shell.output.remark)
     async with _connected(shell) as cache, linked(url) as link:
         status = await cache.control("status")
@@ -491,7 +492,7 @@ async def _check_target(
                 "--overwrite, which replaces existing values"
             ) from None
         if is_used:
-            target = "the cluster" if database is None else f"database {database}"
+            target = "the cluster" if database is None else f"database {database_label(database)}"
             raise ConfigError(f"{arguments.command}: {target} already has keys; {CHOOSE}")
 
 

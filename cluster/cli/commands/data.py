@@ -14,7 +14,7 @@ from contextlib import asynccontextmanager, contextmanager
 from itertools import batched
 from typing import Any, Final
 
-from cluster.cli.commands.ordered_lookup import find_in_ordered
+from cluster.cli.commands.ordered_lookup import find_in_ordered, refuse_ordered
 from cluster.cli.exits import DONE, NOT_FOUND
 from cluster.cli.parsing import Command, Commands, checked
 from cluster.cli.shell import Shell, seconds
@@ -31,7 +31,7 @@ from cluster.client import Stamp
 from cluster.client.methods.listing import check_clearable
 from cluster.client.values import OMITTED, Packed, PassOn
 from cluster.core.globs import escaped
-from cluster.core.reserved_keys import DATABASES, OTHER_DATABASE, PREFIX
+from cluster.core.reserved_keys import NAME_PREFIXES, OTHER_DATABASE, PREFIX, SHOWN_PREFIXES
 from cluster.core.types import CoreError, Level, check_key
 from cluster.errors import BatchError, ClusterError, ConfigError, Forbidden
 from cluster.parsing.text_file import text_of
@@ -45,7 +45,7 @@ NEVER: Final = "never"
 """Stands for a key without expiry, as a time to live and in the output of `ttl`."""
 HAS_STAMP: Final = "only if the key has this stamp, as shown by `get --json`"
 ORDERED_STAY: Final = (
-    "the ordered Redis databases (--resp-ordered, or 16 to 31) stay as they are; to empty one, "
+    "the ordered Redis databases (--resp-ordered) stay as they are; to empty one, "
     "send it FLUSHDB with a Redis client"
 )
 IF_UNORDERED: Final = "if you mean the keys of Python clients and the cache port, add --unordered"
@@ -62,7 +62,7 @@ _WRITES: Final = (
     "expire",
     "clear",
 )
-_ORDERED_PREFIXES: Final = tuple(b"redis-db%d:" % number for number in DATABASES)
+_ORDERED_PREFIXES: Final = (*NAME_PREFIXES.values(), *SHOWN_PREFIXES.values())
 """The prefixes by which a user may try to name the keys of ordered databases."""
 
 
@@ -206,10 +206,7 @@ async def _cache_for(shell: Shell, keys: Iterable[bytes], **options: Any) -> Asy
     async with shell.cache(**options) as cache:
         for key in keys:
             if key.startswith(_ORDERED_PREFIXES) and not await cache.exists(key):
-                raise ConfigError(
-                    f"{quoted_key(key)} is in an ordered database, which this command cannot "
-                    "access; use a Redis client, such as redis-cli"
-                )
+                refuse_ordered(key)
         yield cache
 
 

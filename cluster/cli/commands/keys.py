@@ -14,6 +14,7 @@ from typing import Any, Final
 import trio
 
 from cluster.cli.asking import ask_member, bytes_argument, find_members, find_ring
+from cluster.cli.commands.ordered_lookup import refuse_ordered
 from cluster.cli.exits import DONE, NOT_FOUND, UNAVAILABLE
 from cluster.cli.shell import Shell
 from cluster.cli.terminal.quoting import quoted_key
@@ -66,6 +67,8 @@ async def list_keys(shell: Shell, arguments: argparse.Namespace) -> int:
         if page["cursor"] is not None:
             next_pages.append((member, page["cursor"]))
     await found.read_doubtful()
+    if not found.keys:
+        refuse_ordered(arguments.prefix)
     recovering = [node for node, page in states.items() if page.get("recovering")]
     has_gap = lacks_quorum(ring, states.keys() - recovering) and not is_covered(ring, states)
     return _ended(shell, found, silent + recovering, has_gap=has_gap and found.room > 0)

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from cluster.cli.asking import ask_all, bytes_argument, find_members, find_ring
+from cluster.cli.commands.ordered_lookup import refuse_ordered
 from cluster.cli.exits import DONE, NOT_FOUND, UNAVAILABLE
 from cluster.cli.shell import Shell
 from cluster.client import Stamp
@@ -24,13 +25,16 @@ async def show_replicas(shell: Shell, arguments: argparse.Namespace) -> int:
     for answer in await ask_all(shell, owners, "record", version=True, **key):
         version = answer.body or {"state": "unknown", "error": answer.error}
         rows.append({**dict.fromkeys(_FIELDS), "node": answer.member.id, **version})
+    has_value = any(row["state"] == "value" for row in rows)
+    if not has_value:
+        refuse_ordered(arguments.key)
     if shell.output.as_json:
         shell.output.json({"key": arguments.key, "partition": ring["partition"], "replicas": rows})
     else:
         shell.output.table(_COLUMNS, [_cells(row) for row in rows])
     if any(row["error"] for row in rows):
         return UNAVAILABLE
-    return DONE if any(row["state"] == "value" for row in rows) else NOT_FOUND
+    return DONE if has_value else NOT_FOUND
 
 
 def _cells(row: Mapping[str, Any]) -> list[Any]:

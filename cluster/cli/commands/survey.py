@@ -4,14 +4,23 @@ import argparse
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-from cluster.cli.asking import EACH_BY_ITSELF, ask_all, bytes_argument, find_members, find_ring
+from cluster.cli.asking import (
+    EACH_BY_ITSELF,
+    ask_all,
+    bytes_argument,
+    find_members,
+    find_ring,
+    first_answer,
+)
 from cluster.cli.commands.doctor import advice_with_target, take_survey
 from cluster.cli.commands.keys import list_keys
+from cluster.cli.commands.ordered_lookup import look_up
 from cluster.cli.commands.replicas import show_replicas
 from cluster.cli.exits import DONE, UNAVAILABLE
 from cluster.cli.parsing import Commands, checked
 from cluster.cli.shell import Shell
-from cluster.cli.terminal.quoting import unquoted, unquoted_prefix
+from cluster.cli.terminal.quoting import quoted_key, unquoted, unquoted_prefix
+from cluster.core.reserved_keys import database_label, split_name
 from cluster.core.ring.waiting import (
     STALLED_ADVICE,
     rows_text,
@@ -58,7 +67,7 @@ def add_commands(commands: Commands) -> None:
         type=unquoted,
         metavar="KEY",
         nargs="?",
-        help="also show the owners of this key",
+        help="also show the owners of this key, such as user:1 or 'ordered 0:celery'",
     )
 
     keys = commands.add("keys", list_keys, without_level=EACH_BY_ITSELF)
@@ -105,7 +114,7 @@ async def _status(shell: Shell, arguments: argparse.Namespace) -> int:
         logs = logs_of(answers)
         for row in databases:
             log = f"; {log_text(logs[row['database']])}" if row["database"] in logs else ""
-            shell.output.remark(f"ordered {database_text(row)}{log}")
+            shell.output.remark(database_text(row) + log)
     if ordered and ordered.error:
         shell.output.remark(f"the ordered databases cannot be read: {ordered.error}")
     if any(answer.body and answer.body.get("role") == "coordinator" for answer in answers):
@@ -198,8 +207,12 @@ def _state(body: Any) -> str:
 
 
 async def _ring(shell: Shell, arguments: argparse.Namespace) -> int:
-    asked = {} if arguments.key is None else bytes_argument("key", arguments.key)
-    body = await find_ring(shell, **asked)
+    database, key = split_name(arguments.key or b"")
+    if database is not None:
+        body = await find_ring(shell, database=str(database))
+    else:
+        asked = {} if arguments.key is None else bytes_argument("key", key)
+        body = await find_ring(shell, **asked)
     if shell.output.as_json:
         shell.output.json(body)
         return DONE
@@ -217,9 +230,28 @@ async def _ring(shell: Shell, arguments: argparse.Namespace) -> int:
             line += f"; {waiting}"
         shell.output.line(line)
     if "owners" in body:
-        owners = ", ".join(body["owners"])
-        shell.output.line(f"partition {body['partition']}: {owners}")
+        shell.output.line(_owners_text(body, database))
+    if database is None and key:
+        await _show_ordered_namesake(shell, key)
     return DONE
+
+
+def _owners_text(body: Mapping[str, Any], database: int | None) -> str:
+    text = f"partition {body['partition']}: {', '.join(body['owners'])}"
+    return text if database is None else f"all keys of {database_label(database)} are in {text}"
+
+
+async def _show_ordered_namesake(shell: Shell, key: bytes) -> None:
+    """Also name the owners of a key of that name at the ordered port, which users may mean."""
+
+    async def control(topic: str, **arguments: str) -> Any:
+        _, body = await first_answer(shell, topic, arguments)
+        return body
+
+    if found := await look_up(shell, control, [key]):
+        database, _ = found
+        owners = _owners_text(await find_ring(shell, database=str(database)), database)
+        shell.output.remark(f"{quoted_key(key)} also exists at the ordered port: {owners}")
 
 
 def progress_of(change: Mapping[str, Any]) -> tuple[int, int]:

@@ -14,6 +14,7 @@ from cluster.cli.commands.survey import progress_of, waiting_line
 from cluster.cli.terminal.output import readable
 from cluster.cli.terminal.tables import drawn
 from cluster.client.control.answers import bytes_of
+from cluster.core.reserved_keys import shown_name
 from cluster.parsing.values import size_text
 
 SORTS: Final[Mapping[str, str]] = {
@@ -119,7 +120,7 @@ def page(view: View, sort: str, width: int | None = None) -> str:
     if view.hot_keys:
         cells = [
             [
-                readable(bytes_of(row["key"])),
+                _keys([row["key"]]),
                 _rate(row["reads_per_s"]),
                 _rate(row["writes_per_s"]),
             ]
@@ -163,7 +164,7 @@ def _clients(view: View, width: int | None) -> str:
 def _queues(view: View, width: int | None) -> str:
     cells = [
         [
-            readable(bytes_of(row["key"])),
+            _keys([row["key"]]),
             f"{row['length']:,}",
             f"{row['growth_per_s']:+,g}/s" if row["growth_per_s"] else "steady",
             f"{row['waiting']:,}",
@@ -288,7 +289,7 @@ def _request_cells(row: Mapping[str, Any]) -> list[str]:
 
 
 def _keys(shown: Sequence[Any]) -> str:
-    return " ".join(readable(bytes_of(key)) for key in shown)
+    return " ".join(readable(shown_name(bytes_of(key))) for key in shown)
 
 
 def _memory(used_bytes: int | None, limit_bytes: int | None) -> str:

@@ -19,6 +19,7 @@ from cluster.core.log.register_store import StoreFailedError
 from cluster.core.log.replica import LogReplica
 from cluster.core.log.reports import LogEvent
 from cluster.core.log.scheduler import FlowScheduler
+from cluster.core.reserved_keys import database_label
 from cluster.core.types import NodeId
 
 DIGESTS_KEPT: Final = 1024
@@ -121,4 +122,4 @@ class RowComparison:
             host.record_event(database, LogEvent.ROWS_DIFFER, node)
         outcome = "a copy replaces them" if losers else "no majority shows which are right"
         text = f"the rows of {' and '.join(nodes)} differ at entry {self._log.last.index}"
-        host.outbox.log("error", f"ordered database {database}: {text}, and {outcome}")
+        host.outbox.log("error", f"database {database_label(database)}: {text}, and {outcome}")

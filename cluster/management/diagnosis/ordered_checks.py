@@ -94,7 +94,7 @@ def _of_data(situation: Situation, rows: Sequence[Mapping[str, Any]]) -> Iterato
     if kept := [each for each in rows if "old_head" in each and not situation.is_broken]:
         labels = ", ".join(database_label(each["database"]) for each in kept)
         advice = "wait for its conversion, or see docs/operating/upgrading.md#ordered-databases"
-        headline = f"Ordered database {labels} still has the format of release 0.10.0"
+        headline = f"Database {labels} still has the format of release 0.10.0"
         yield _Problem(headline, named(map(database_text, kept)), advice)
     if damaged := [each for each in rows if each.get("is_damaged")]:
         labels = ", ".join(database_label(each["database"]) for each in damaged)
@@ -103,7 +103,7 @@ def _of_data(situation: Situation, rows: Sequence[Mapping[str, Any]]) -> Iterato
             "a backup if you have one; --data-dir prevents this"
         )
         seen = named(database_text(each) for each in rows if "error" in each)
-        headline = f"Ordered database {labels} has lost data"
+        headline = f"Database {labels} has lost data"
         yield _Problem(headline, seen, when_settled(situation, advice))
         return
     for node in [each for each in situation.nodes if each.status["loss"]]:  # until acknowledged
@@ -116,7 +116,7 @@ def _of_data(situation: Situation, rows: Sequence[Mapping[str, Any]]) -> Iterato
                         "(docs/operating/backups.md#restoring-records-that-were-set-aside)"
                     )
                 yield _Problem(
-                    f"Ordered database {database_label(int(database))} may have lost commits",
+                    f"Database {database_label(int(database))} may have lost commits",
                     f"{node.id} found {age_text(age_s)} ago that a leader may lack earlier commits",
                     f"{remedy}, run hypercache acknowledge-loss, and restart nodes one at a time "
                     "with hypercache drain",
@@ -132,7 +132,7 @@ def _of_bugs(situation: Situation) -> Iterator[_Problem]:
             if log.get("is_halted"):
                 first = "" if node.status.get("disk") else "export a backup if you can, then "
                 yield _Problem(
-                    f"Node {node.id} has stopped ordered database {label}",
+                    f"Node {node.id} has stopped database {label}",
                     f"{node.id} has stopped database {label} after a failed assertion",
                     f"{first}restart {node.id}, and report the traceback in its log as a bug "
                     "(docs/alerts/HyperCacheDatabaseHalted.md)",
@@ -141,7 +141,7 @@ def _of_bugs(situation: Situation) -> Iterator[_Problem]:
             for owner, at_s in node.by_label(name, "owner", database=database).items():
                 if (age_s := node.status["wall_ms"] / 1000 - at_s) < DAY_S:
                     yield _Problem(
-                        f"Node {owner} had different rows in ordered database {label}",
+                        f"Node {owner} had different rows in database {label}",
                         f"{node.id} found {age_text(age_s)} ago that the rows of {owner} in "
                         f"database {label} differed from those of another owner",
                         f"see in the log of {node.id} whether a copy has repaired them; if not, "
@@ -193,7 +193,7 @@ def _of_owners(situation: Situation) -> Iterator[_Problem]:
         label = database_label(database)
         if log["in_sync"] and not log["leader"] and nodes.keys().isdisjoint(log["in_sync"]):
             yield _Problem(
-                f"Ordered database {label} has no in-sync owner",
+                f"Database {label} has no in-sync owner",
                 f"only {' or '.join(log['in_sync'])} has its last commits",
                 "start one of these nodes with its --data-dir; removing them from the ring gives "
                 "up those commits",

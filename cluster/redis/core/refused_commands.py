@@ -40,8 +40,7 @@ class RefusalReason(StrEnum):
 
 ADVICE: Final = {
     RefusalReason.WRONG_DATABASE: "the program needs an ordered database: start the nodes with "
-    "--resp-ordered and give it that address, or add 16 to its database numbers "
-    "(docs/redis.md#which-address)",
+    "--resp-ordered and give it that address (docs/redis.md#which-address)",
     RefusalReason.NO_SUCH_DATABASE: "correct the database in the program's URL: the port of "
     "--resp-ordered has 0 to 15, and that of --resp 0 to 31",
     RefusalReason.TOO_LARGE: "on all nodes, raise the limit that their log names; for large "

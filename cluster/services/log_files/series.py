@@ -74,14 +74,15 @@ class LogSeries:
             if (head.cluster, head.node, head.database) != (cluster, node, self.database):
                 raise ConfigError(
                     f"--data-dir: {series_name(self.database)}-{number:010} belongs to database "
-                    f"{head.database} of node {head.node} in cluster {head.cluster}, and this is "
-                    f"{node} of {cluster}: use another directory, or move the file out of it"
+                    f"{database_label(head.database)} of node {head.node} in cluster "
+                    f"{head.cluster}, and this is {node} of {cluster}: use another directory, or "
+                    "move the file out of it"
                 )
         read = await read_log(segments)
         if read.is_damaged:
             await self.quarantine(self.sizes, DAMAGED)
             warn(
-                f"--data-dir: the log of ordered database {database_label(self.database)} is "
+                f"--data-dir: the log of database {database_label(self.database)} is "
                 f"damaged or incomplete: its files are kept with the suffix {DAMAGED}, and the "
                 f"other owners, if any, send its rows again ({DAMAGE_RUNBOOK})"
             )

@@ -182,11 +182,11 @@ async def test_a_queue_moves_into_an_ordered_database(monkeypatch, answers):
     Redis(monkeypatch, {0: keys, 17: {b"": (b"string", b"v", -1)}}, **answers)
     async with memory_cluster(1, **SMALL) as cluster:
         ran = await run(cluster, "import", URL)
-        assert (ran.out, ran.err.count("--database 16")) == (b"4 written, 2 left out\n", 3)
+        assert (ran.out, ran.err.count("import with --ordered")) == (b"4 written, 2 left out\n", 3)
         assert await call(cluster, ["get", ""], database=17) == [b"v"]
         ran = await run(cluster, "import", URL, "--database", "16")
         assert (ran.code, "/0, /17" in ran.err) == (2, True)
-        ran = await run(cluster, "import", f"{URL}/0", "--database", "16")
+        ran = await run(cluster, "import", f"{URL}/0", "--database", "ordered 0", "--ordered")
         assert (ran.code, ran.out, ran.err) == (0, b"5 written\n", "")
         looks = {
             "rpop celery": b"399", "llen celery": 399, "pexpiretime celery": FAR_MS,
@@ -341,7 +341,7 @@ async def test_fields_keep_their_expiries_in_an_ordered_database(monkeypatch, an
     }
     Redis(monkeypatch, {0: keys}, **answers)
     async with memory_cluster(1, **SMALL) as cluster:
-        ran = await run(cluster, "import", f"{URL}/0", "--database", "16")
+        ran = await run(cluster, "import", f"{URL}/0", "--database", "ordered 0", "--ordered")
         assert (ran.code, ran.out, ran.err) == (0, b"2 written, 1 expired\n", "")
         times = ["hpexpiretime", "fading", "fields", 3, "f", "kept", "gone"]
         assert await call(cluster, times) == [encoded([FAR_MS, -1, -2])]
@@ -387,7 +387,7 @@ async def test_a_stream_keeps_its_counts_and_is_left_out_if_pending_entries_have
     nacked = [*STREAM[:-1], [[*GROUP[:-1], []]]]
     Redis(monkeypatch, {0: {b"a": (b"stream", trimmed, -1), b"b": (b"stream", nacked, -1)}})
     async with memory_cluster(1, **SMALL) as cluster:
-        ran = await run(cluster, "import", f"{URL}/0", "--database", "16")
+        ran = await run(cluster, "import", f"{URL}/0", "--database", "ordered 0", "--ordered")
         assert (ran.code, ran.out, "XNACK" in ran.err) == (1, b"1 written, 1 left out\n", True)
         info, count = await call(cluster, ["xinfo", "stream", "a"], ["dbsize"])
     assert count == 1

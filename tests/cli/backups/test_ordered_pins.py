@@ -129,7 +129,7 @@ async def test_an_unconverted_database_with_a_lost_page_does_not_end_the_export(
         old = OldDatabase(cluster, number=17)
         await old.store(lost=[min(old.pages)])
         ran = await run(cluster, "export", "-")
-    assert (ran.code, "some pages of ordered database 17 cannot be read" in ran.err) == (1, True)
+    assert (ran.code, "some pages of database ordered 1 cannot be read" in ran.err) == (1, True)
     assert [part.incomplete for part in parts_of(ran.out) if part.incomplete] == [17]
     assert tasks_in(each for part in parts_of(ran.out) for each in part.pieces) == TASKS
 
@@ -155,7 +155,7 @@ async def test_the_node_with_the_copy_stops(tmp_path, monkeypatch, is_piped):
         assert await leader_of(cluster) == leader
         monkeypatch.setattr(ordered_keys, "piece_parts", stop_the_leader)
         ran = await run(cluster, "export", "-" if is_piped else file)
-    assert "the snapshot of ordered database 16 (0 at the ordered port) on n3 is gone" in ran.err
+    assert "the snapshot of database ordered 0 on n3 is gone" in ran.err
     if is_piped:
         assert (ran.code, "run it again" in ran.err) == (3, True)
         return

@@ -191,7 +191,7 @@ async def test_an_ordered_database_without_its_head_or_pages_is_named(tmp_path):
     set_aside(tmp_path / "n1", [ANEW, Portion(keys=keys, records=[head, *[value(1, "v")] * 2])])
     ran, found = await looked_at(tmp_path, tmp_path / "n1")
     assert (ran.code, found) == (1, {"a": "v"})
-    assert "ordered database 16, 20 could not be read completely" in ran.err
+    assert "database ordered 0, ordered 4 could not be read completely" in ran.err
 
 
 @pytest.mark.slow

@@ -1,5 +1,7 @@
 """Data commands do not claim success for keys that are in an ordered database."""
 
+import json
+
 import pytest
 
 from actors.testing import virtual
@@ -8,7 +10,7 @@ from tests.cli.backups.test_ordered import call
 from tests.cli.kit.fake_shell import FakeCache, World
 from tests.cluster.kit.memory_cluster import memory_cluster
 
-WHERE = "session:7 exists in database 2 of the ordered port"
+WHERE = "session:7 exists in database ordered 2"
 
 
 @pytest.mark.slow
@@ -49,6 +51,25 @@ async def test_commands_say_where_the_key_is():
             ran = await run(cluster, *line.split())
             assert (ran.code, ran.err) == (0, ""), line
         assert await call(cluster, ["get", "session:7"], database=18) == [b"mallory"]
+
+
+@pytest.mark.slow
+@virtual()
+async def test_ring_names_the_owners_of_an_ordered_key():
+    async with memory_cluster(5) as cluster:
+        await call(cluster, ["rpush", "jobs", "x"], database=18)
+        statuses = json.loads((await run(cluster, "status", "--json")).out)["nodes"]
+        holders = {each["node"] for each in statuses if each["logs"]}
+        plain = await run(cluster, "ring", "jobs")
+        assert {*plain.out.decode().rpartition(": ")[2].strip().split(", ")} != holders
+        for name in "ordered 2:jobs", "redis-db18:jobs":
+            line = (await run(cluster, "ring", name)).out.decode().splitlines()[-1]
+            assert line.startswith("all keys of ordered 2 are in partition")
+            assert {*line.rpartition(": ")[2].split(", ")} == holders
+            assert plain.err.endswith(f"jobs also exists at the ordered port: {line}\n")
+        assert (await run(cluster, "ring", "other")).err == ""
+        assert b"ordered 2:jobs" in (await run(cluster, "large-keys")).out
+        assert b"redis-db18:jobs" in (await run(cluster, "large-keys", "--json")).out
 
 
 async def test_an_unreadable_ordered_database_does_not_stop_a_write():

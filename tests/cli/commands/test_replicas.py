@@ -95,16 +95,27 @@ async def test_incr_continues_from_a_number_that_set_has_written():
             assert 0 < float((await shell.run("ttl", "n")).out) <= 9
 
 
+@pytest.mark.parametrize("name", ["redis-db16:jobs", "ordered 0:jobs"])
 @virtual()
-async def test_commands_refuse_the_name_of_an_ordered_key_unless_an_ordinary_key_has_it():
-    name = "redis-db16:jobs"
-    lines = "del", "del other", "get", "mget", "ttl", "incr", "expire --ttl 1s", "set --stdin"
+async def test_commands_refuse_the_name_of_an_ordered_key_unless_an_ordinary_key_has_it(name):
+    lines = (
+        "replicas",
+        "keys --prefix",
+        "del",
+        "del other",
+        "get",
+        "mget",
+        "ttl",
+        "incr",
+        "expire --ttl 1s",
+        "set --stdin",
+    )
     async with memory_cluster(1) as cluster, cluster.client() as cache:
         shell = SimulatedShell(cluster)
         await cache.set("other", 1)
         for words in (*([*line.split(), name] for line in lines), ["mset", f"{name}=1"]):
             ran = await shell.run(*words)
-            assert (ran.code, ran.out, "ordered database" in ran.err) == (2, b"", True)
+            assert (ran.code, ran.out, "database ordered 0" in ran.err) == (2, b"", True)
         assert await cache.get_many([name, "other"]) == {"other": 1}
         await cache.set(name, 1)
         assert (await shell.run("del", name)).code == 0

@@ -121,7 +121,7 @@ async def test_reasons_of_redis_commands(database):
             "full",
         ]
         assert ("no memory left" if database else "--eviction") in full[1]
-        assert ("ordered database 16" if database else "unreachable: n2, n3") in away[1]
+        assert ("database ordered 0" if database else "unreachable: n2, n3") in away[1]
 
 
 @pytest.mark.slow

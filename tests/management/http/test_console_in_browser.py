@@ -286,7 +286,7 @@ async def test_a_cluster_with_identities(tmp_path):
 def see_a_queue(browser):
     page = browser.page()
     row = page.get_by_role("table", name="Queues").get_by_role("row").last
-    row.get_by_text(f"{EVIL} in database 16 (0 at the ordered port)").wait_for()
+    row.get_by_text(f"{EVIL} in database ordered 0").wait_for()
     page.locator("#summary").get_by_text("1 key (0 in the cache, 1 in ordered databases").wait_for()
     assert re.fullmatch(r"list 2 \S+ 0 n1", " ".join(row.get_by_role("cell").all_inner_texts()))
     page.get_by_role("link", name="Requests", exact=True).click()

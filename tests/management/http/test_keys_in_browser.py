@@ -170,7 +170,7 @@ async def test_a_reader_is_offered_no_changes(tmp_path):
 
 def look_at_ordered(browser):
     page = keys_page(browser)
-    page.get_by_role("button", name="Database 16").wait_for()
+    page.get_by_role("button", name="Database ordered 0").wait_for()
     page.get_by_title("log").get_by_text("stream").wait_for()
     assert value_of(page, "log").split("\n")[1:] == ["1-1\t", "n", EVIL]
     page.get_by_text("Only Redis clients change the keys of an ordered database.").wait_for()

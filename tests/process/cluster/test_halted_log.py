@@ -43,9 +43,9 @@ async def test_a_leader_fails_an_assertion(tmp_path):
         assert await has_halted(first, 1)
         assert "AssertionError: planted" in first.log_path.read_text()
         _, text = await hypercache(second, "doctor")
-        assert f"{first.id} has stopped database 16" in text
+        assert f"{first.id} has stopped database ordered 0" in text
         _, text = await hypercache(second, "story")
-        assert "stops database 16" in text
+        assert "stops database ordered 0" in text
         code, text = await hypercache(second, "drain", second.id, "--timeout", "3s")
         assert code != 0
         assert f"stopped at {first.id}" in text

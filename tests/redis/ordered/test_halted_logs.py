@@ -234,7 +234,7 @@ async def test_a_halt_is_reported_and_no_other_owner_may_stop():
         await trio.sleep(6)
         found = await finding(cluster)
         assert found["word"] == "WRONG"
-        assert found["headline"].startswith(f"Node {member} has stopped ordered database 16")
+        assert found["headline"].startswith(f"Node {member} has stopped database ordered 0")
         assert found["advice"].startswith(f"restart {member}")
         assert f"{member} (stopped)" in (await run(cluster, "status")).err
         await restart(cluster, member, **DISKS)
@@ -248,11 +248,11 @@ async def test_different_rows_are_reported():
     async with halting() as (cluster, connect):
         await led_by_n1(cluster, connect)
         actor_of(cluster, "n1")._core._host.record_event(16, LogEvent.ROWS_DIFFER, "n3")
-        assert cluster.logged("ordered database 16: the rows of n3 differ")
+        assert cluster.logged("database ordered 0: the rows of n3 differ")
         assert "n3" in decisions(cluster, "n1", "finds_different_rows")[0]
         found = await finding(cluster, "n2")
         assert found["word"] == "LOOK"
-        assert found["headline"].startswith("Node n3 had different rows in ordered database 16")
+        assert found["headline"].startswith("Node n3 had different rows in database ordered 0")
 
 
 @virtual()

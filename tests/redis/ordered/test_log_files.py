@@ -43,7 +43,7 @@ async def test_a_damaged_log_is_quarantined_and_refilled():
         files.damage(number, (await files.read(number)).index(b"value"))
         await start(cluster, "n2")
         await trio.sleep(2)
-        assert cluster.logged("the log of ordered database 16", "is damaged")
+        assert cluster.logged("the log of database ordered 0", "is damaged")
         assert [*files.aside] == [(number, "damaged")]
         assert cluster["n2"].node.logs[16].log.last == cluster["n1"].node.logs[16].log.last
 
@@ -83,7 +83,7 @@ async def test_the_status_and_the_exit_include_the_logs():
             await trio.sleep(5)
             assert (await cache.control("status"))["disk"]["failure"]
         life = await cluster.stop("n1")
-        assert "the log of ordered database 16 is missing" in life.node.unsaved
+        assert "the log of database ordered 0 is missing" in life.node.unsaved
 
 
 @virtual()

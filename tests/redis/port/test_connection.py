@@ -57,7 +57,7 @@ async def test_a_pipeline_keeps_the_order_on_each_key():
 async def test_a_command_that_needs_an_ordered_database_names_its_url():
     async with redis_cluster(3) as cluster:
         say = await talker(cluster)
-        error = "ERR 'rename' needs an ordered database, 16 to 31: use redis://HOST:PORT/16"
+        error = "ERR 'rename' needs an ordered database: connect to the port of --resp-ordered"
         error += ", or the port of --resp-ordered"
         assert await say("RENAME a b") == f"-{error}"
         lines = (b"MULTI", b"SET a 1", b"RENAME a b", b"EXEC", b"GET a")

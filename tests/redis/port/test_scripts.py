@@ -134,7 +134,7 @@ def test_a_script_without_a_key_writes_none():
     script = Script(b"return redis.pcall('SET', '', 1)", [], [], None, None)
     answer = ScriptRun(script, KeyCell(None, 0, 1, VALUE_MAX), time_us=0, seed=0).answer
     assert answer.startswith("ERR a script uses one key here, which it gets in KEYS[1]; ")
-    assert answer.endswith("use redis://HOST:PORT/16, or the port of --resp-ordered")
+    assert answer.endswith("connect to the port of --resp-ordered")
 
 
 @pytest.mark.slow

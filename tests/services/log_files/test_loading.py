@@ -73,7 +73,7 @@ async def test_nonsense_with_valid_checksums_crashes_nothing(cases):
 async def test_files_of_another_node_or_a_later_release_refuse_the_start(monkeypatch):
     segments, _ = await two_segments()
     with pytest.raises(
-        ConfigError, match="ordered-16-0000000001 belongs to database 16 of node n1"
+        ConfigError, match="ordered-16-0000000001 belongs to database ordered 0 of node n1"
     ):
         await loaded(segments, "n2")
     monkeypatch.setattr(contents, "FORMAT", 0)

@@ -76,9 +76,14 @@ export function keyFrom(base64) {
 export const FIRST_ORDERED = 16;
 export const DATABASES = 32;
 
-/** The number of a database; for an ordered one also the number that applications select. */
+/** The name of a database, with the number that its clients select. */
 export function databaseText(database) {
-  return database < FIRST_ORDERED ? `${database}` : `${database} (${database - FIRST_ORDERED} at the ordered port)`;
+  return database < FIRST_ORDERED ? `${database}` : `ordered ${database - FIRST_ORDERED}`;
+}
+
+/** Turns a name such as "ordered 0:celery" into the one that nodes use. */
+export function storedName(text) {
+  return text.replace(/^ordered (1[0-5]|\d):/, (_, selected) => `redis-db${FIRST_ORDERED + Number(selected)}:`);
 }
 
 const LIKE_ESCAPE = /\\(?=x[\da-f]{2}|u[\da-f{])/g;

@@ -2,7 +2,7 @@
 
 import { get } from "./api.js";
 import { compare, element, explained, fill, meter, Table } from "./dom.js";
-import { bytes, DATABASES, databaseText, FIRST_ORDERED, keyBytes, keyFrom, keyText, number, UNKNOWN } from "./format.js";
+import { bytes, DATABASES, databaseText, FIRST_ORDERED, keyBytes, keyFrom, keyText, number, storedName, UNKNOWN } from "./format.js";
 import { changeState } from "./overview.js";
 import { field, staleText } from "./parts.js";
 import { placeOf } from "./requests.js";
@@ -155,7 +155,7 @@ export class RingPage {
 
   /** Asks for the partition of the key. */
   async locate() {
-    const [named, key] = placeOf({ b64: btoa(keyBytes(this.input.value)) });
+    const [named, key] = placeOf({ b64: btoa(keyBytes(storedName(this.input.value))) });
     const database = named || Number(this.database.value);
     const asked = key || database >= FIRST_ORDERED ? get("/cluster/ring", { key_b64: key, database }).catch((error) => ({ error })) : {};
     this.asked = asked;

@@ -802,9 +802,7 @@ FUNCTIONS: Final[Mapping[bytes, KeyFunction]] = {
 }
 """The functions that execute commands on a key, by the `word` of the command."""
 
-_ORDERED: Final = (
-    "an ordered database, 16 to 31: use redis://HOST:PORT/16, or the port of --resp-ordered"
-)
+_ORDERED: Final = "an ordered database: connect to the port of --resp-ordered"
 SEVERAL_KEYS: Final = f"one step over several keys needs {_ORDERED}"
 NEEDS_ORDER: Final = f"ERR '{{}}' needs {_ORDERED}"
 """The answer to a command with `needs_order` in another database, given its name."""

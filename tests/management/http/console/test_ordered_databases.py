@@ -16,7 +16,7 @@ def test_each_database_has_its_leader_owners_and_commits(page):
         cluster.run(cluster["n3"].kill)
         page.goto(cluster.url("ring"))
         table = page.get_by_role("table", name="Ordered databases")
-        row = table.get_by_role("row", name="16 (0 at the ordered port)")
+        row = table.get_by_role("row", name="ordered 0")
         row.get_by_text("n3 (no answer)").wait_for()
         assert re.search(r"n1\s.*n1 \(in sync\).*\s\d+\s+[\d.]+ \w+$", row.inner_text())
         page.goto("about:blank")
@@ -41,7 +41,7 @@ def test_a_key_of_the_ordered_port_has_the_owners_and_availability_of_its_databa
 
         page.get_by_label("Redis database").select_option("0")
         shown.get_by_text("For a key of the ordered port, choose its database.").wait_for()
-        page.get_by_label("Find the owners of a key").fill("redis-db16:another")
+        page.get_by_label("Find the owners of a key").fill("ordered 0:another")
         shown.get_by_text("All its keys").wait_for()
         assert re.findall(r"n\d", shown.inner_text()) == owners
         page.goto("about:blank")

@@ -108,7 +108,7 @@ async def test_a_script_uses_any_keys_and_publishes_once_after_its_commit():
         assert "read-only" in (await say(two, f"EVALSHA_RO {name} 0")).text
         assert await say(one, "LRANGE to 0 -1") == ["b"]
         error = await say(two, "SELECT 0", f"EVALSHA {name} 2 from to")
-        assert "redis://HOST:PORT/16" in error.text
+        assert "--resp-ordered" in error.text
 
 
 @pytest.mark.slow
