@@ -45,7 +45,7 @@ def _cache_databases(text: str) -> tuple[int, ...]:
     known = {str(number): number for number in range(DATABASES.start)}
     words = known if text == "all" else [word.strip() for word in text.split(",")]
     if not known.keys() >= set(words):
-        raise ValueError("give databases of the cache port from 0 to 15, such as 1,2, or all")
+        raise ValueError("give databases from 0 to 15, such as 1,2, or all")
     return tuple(sorted({known[word] for word in words}))
 
 
@@ -86,6 +86,17 @@ class RedisOptions:
     """Its 16 databases support transactions, scripts and blocking pops on any keys. Metrics,
     identities, backups and the cache port number them 16 to 31. Requires the `redis` extra, and
     `--data-dir` or `--memory-only`."""
+
+    resp_ordered_evict: tuple[int, ...] = option(
+        "resp-ordered-evict",
+        either({"none": ()}, _cache_databases),
+        "DATABASES",
+        "none",
+        "databases of the ordered port that are caches, such as 1,2",
+    )
+    """When memory or a disk fills up, their least popular keys are evicted, as with `allkeys-lfu`
+    in Redis. This includes their locks and counters, and does not depend on `--eviction`. Set it on
+    all nodes: while the owners of a database have different values, nothing is evicted."""
 
     resp_master: str = option(
         "resp-master",
@@ -128,6 +139,11 @@ class RedisOptions:
     )
     """Use the same flags on all nodes. `CONFIG SET notify-keyspace-events` overrides them
     cluster-wide."""
+
+    @property
+    def ordered_caches(self) -> tuple[int, ...]:
+        """The databases of `--resp-ordered-evict`, by their numbers in the cluster."""
+        return tuple([DATABASES[number] for number in self.resp_ordered_evict])
 
     @property
     def resp_addresses(self) -> dict[PortKind, str]:

@@ -11,7 +11,7 @@ from cluster.parsing.option_table import options_of
 
 _OF_ALL: Final = (
     *("value-max", "frame-max", "read-consistency", "write-consistency", "request-timeout"),
-    *("eviction", "resp-evict", "tombstone-ttl", "clock-offset-max"),
+    *("eviction", "resp-evict", "resp-ordered-evict", "tombstone-ttl", "clock-offset-max"),
     *("membership", "remove-dead-after"),
     *("no-hints", "no-read-repair", "no-anti-entropy", "no-rebalance"),
 )

@@ -71,7 +71,7 @@ class Reports:
         settings: the options of the node as CONFIG GET names them; see `settings_of`.
         master: the name that SENTINEL knows, and the addresses at which clients reach the ports.
         spreads: see `--resp-spread`.
-        evicted: see `--resp-evict`.
+        evicted: the databases of `--resp-evict` and `--resp-ordered-evict`.
 
     Attributes:
         connections: the open ones, by number; None while one has a command to execute.
@@ -132,10 +132,10 @@ class Reports:
         """
         settings = self._settings | {"databases": str(len(client.port.databases))}
         settings["maxmemory"] = str(total_of(self.log.node.registry, "memory_limit_bytes"))
+        is_declared = client.database in self._evicted
         if client.database in ORDERED_DATABASES:
-            settings["maxmemory-policy"] = "noeviction"
-        evicts = settings.get("maxmemory-policy") != "noeviction"
-        evicts_state = evicts and client.database in self._evicted
+            settings["maxmemory-policy"] = "allkeys-lfu" if is_declared else "noeviction"
+        evicts_state = is_declared and settings.get("maxmemory-policy") != "noeviction"
         settings["hypercache-evicts-state"] = "yes" if evicts_state else "no"
         return settings
 

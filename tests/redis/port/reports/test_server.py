@@ -16,6 +16,7 @@ from cluster.redis.port.reports import info, server
 from tests.gateway.kit.identities import rules
 from tests.redis.port.talk import redis_cluster, talker
 
+EVICTS_ALL = b"allkeys-lfu", b"yes"
 KEEPS_ALL = b"noeviction", b"no"
 
 
@@ -61,14 +62,14 @@ async def test_a_database_announces_only_what_it_executes(database, version, num
 @pytest.mark.parametrize(
     ("eviction", "expected"),
     [
-        ("lfu", {0: (b"allkeys-lfu", b"no"), 1: (b"allkeys-lfu", b"yes"), 16: KEEPS_ALL}),
-        ("none", {0: KEEPS_ALL, 1: KEEPS_ALL}),
+        ("lfu", {0: (b"allkeys-lfu", b"no"), 1: EVICTS_ALL, 17: KEEPS_ALL, 18: EVICTS_ALL}),
+        ("none", {0: KEEPS_ALL, 1: KEEPS_ALL, 18: EVICTS_ALL}),
     ],
 )
 @virtual()
 async def test_a_database_says_what_it_evicts(eviction, expected):
     options = {"memory_max_bytes": 64 << 20, "eviction": eviction, "resp_evict": (1,)}
-    async with redis_cluster(1, **options) as cluster:
+    async with redis_cluster(1, resp_ordered_evict=(2,), **options) as cluster:
         say = await talker(cluster)
         for database, values in expected.items():
             await say(f"SELECT {database}")
