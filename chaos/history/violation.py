@@ -85,6 +85,16 @@ NO_WORSE_THAN_DEAD: Final = "no worse than dead"
 """The cluster does all that it would do if the sick node were down and had lost its disk."""
 WHOLE_AGAIN: Final = "whole again"
 """After an illness the cluster is whole by itself, or the diagnosis names the node to mend."""
+FULL_DISK: Final = "full disk"
+"""A full disk is like full memory: only writes that add data fail, with an error that names it."""
+ALLOWANCES: Final = "allowances"
+"""The files and the memory of a node stay within what the manual says to allow."""
+CATCHING_UP: Final = "catching up"
+"""An owner catches up at any fill level, if its link is faster than the writes."""
+SAFE_TO_RESTART: Final = "safe to restart"
+"""The others go on without a node that says it is safe to restart."""
+NOTHING_SILENT: Final = "nothing silent"
+"""`doctor` and the supplied alerts report lasting failures, and nothing in a healthy cluster."""
 LIVENESS: Final = "liveness"
 NO_CRASH: Final = "no crash"
 
@@ -133,6 +143,11 @@ PROPERTIES: Final = (
     HEALTHY_MAJORITY,
     NO_WORSE_THAN_DEAD,
     WHOLE_AGAIN,
+    FULL_DISK,
+    ALLOWANCES,
+    CATCHING_UP,
+    SAFE_TO_RESTART,
+    NOTHING_SILENT,
     LIVENESS,
     NO_CRASH,
 )

@@ -25,6 +25,7 @@ from chaos._selftest.swarm.judge import RunResult
 from chaos._selftest.swarm.kinds import DEFAULT_KINDS, KINDS, OFF, chosen_kinds
 from chaos._selftest.swarm.loads.ordered import ONLY_ORDERED, WITH_ORDERED
 from chaos._selftest.swarm.plan import PlanSelection
+from chaos._selftest.swarm.trials.finite_queue import FINITE_QUEUE
 from chaos._selftest.swarm.work import Shrunk, Task
 from chaos.checkers.phrases import counted
 from chaos.history.result import Verdict
@@ -157,7 +158,7 @@ def _playable(kinds: tuple[str, ...]) -> tuple[str, ...]:
     Raises:
         ValueError: no other kind is left.
     """
-    others = tuple(kind for kind in kinds if kind not in {"redis", *WITH_ORDERED})
+    others = tuple(kind for kind in kinds if kind not in {"redis", FINITE_QUEUE, *WITH_ORDERED})
     if others == kinds or all(map(find_spec, ("hiredis", "lupa"))):
         return kinds
     why = "the kind redis and ordered databases need extra packages: pip install hiredis lupa"

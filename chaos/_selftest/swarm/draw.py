@@ -58,6 +58,7 @@ from chaos._selftest.swarm.plan import (
     Plan,
     PlanStep,
 )
+from chaos._selftest.swarm.trials.finite_queue import FINITE_QUEUE, draw_queue_plan
 from chaos._selftest.swarm.trials.founders import FOUNDERS
 from chaos._selftest.swarm.trials.fresh_clients import FRESH_CLIENTS
 from chaos._selftest.swarm.trials.full_cache import FULL_CACHE, PAGE_MOVES_FACTOR, full_options
@@ -131,6 +132,7 @@ LIKELY: Final = {
     ABSENCE: 0.06,
     FRESH_CLIENTS: 0.2,
     FOUNDERS: 0.1,
+    FINITE_QUEUE: 0.1,
     SHARED_CACHE: 0.6,
     FILLS: 0.6,
     "ordered_small_pages": 0.8,
@@ -226,6 +228,8 @@ def draw(seed: int, kinds: Sequence[str] = DEFAULT_KINDS, nodes: int = 0) -> Pla
 
     It has this number of nodes; with 0 the seed decides.
     """
+    if tuple(kinds) == (FINITE_QUEUE,):
+        return draw_queue_plan(seed, nodes)
     rng = random_stream(seed, "plan")
     is_only_ordered = ONLY_ORDERED in kinds
     small_size = rng.choice(ONLY_NODES if is_only_ordered else NODES)

@@ -7,7 +7,8 @@ quiet to count, unless it failed.
 
 import math
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -16,12 +17,17 @@ import attrs
 from chaos._selftest.swarm.loads.ordered import catches_up
 from chaos._selftest.swarm.plan import SAFETY_S, Plan
 from chaos._selftest.swarm.play import CORE_WORKS, scenario_of
+from chaos._selftest.swarm.trials.finite_queue import (
+    FINITE_QUEUE,
+    draw_queue_plan,
+    queue_scenario_of,
+)
 from chaos.checkers.phrases import counted
 from chaos.history.operations import Operation, OperationOutcome
 from chaos.history.result import Run, Verdict, verdict_of
 from chaos.history.transactions import RecordedTransaction
 from chaos.history.violation import DURABILITY, PROPERTIES, Violation
-from chaos.runner.scenario import run_simulated
+from chaos.runner.scenario import Scenario, run_simulated
 from cluster.core.rare_branches import REACHED, Rare
 from cluster.environment import BuggifySites
 
@@ -114,12 +120,29 @@ class Played:
 
 
 def play_plan(plan: Plan, trace_dir: Path | None = None, *, flows: bool = False) -> Played:
-    """Play a plan and measure the real time that it takes."""
+    """Play a plan and measure the real time that it takes.
+
+    If it holds and has `FINITE_QUEUE` among other kinds, that trial follows in a run of its own,
+    which is returned instead if it fails.
+    """
+    if plan.kinds == (FINITE_QUEUE,):
+        return _play(plan, lambda _: queue_scenario_of(plan), trace_dir, flows=flows)
+    played = _play(plan, partial(scenario_of, plan), trace_dir, flows=flows)
+    if FINITE_QUEUE not in plan.kinds or played.run.verdict is not Verdict.HELD:
+        return played
+    trial = play_plan(draw_queue_plan(plan.seed), trace_dir, flows=flows)
+    shown = played if trial.run.verdict is Verdict.HELD else trial
+    return attrs.evolve(shown, took_s=played.took_s + trial.took_s)
+
+
+def _play(
+    plan: Plan, scenario: Callable[[BuggifySites], Scenario], trace_dir: Path | None, *, flows: bool
+) -> Played:
     buggify_sites = BuggifySites(plan.seed, plan.sites)
     before = REACHED.copy()
     began = time.perf_counter()
     run = run_simulated(
-        scenario_of(plan, buggify_sites),
+        scenario(buggify_sites),
         seed=plan.seed,
         nodes=plan.nodes,
         options=dict(plan.options),
@@ -180,6 +203,7 @@ def _done_under_faults(run: Run, plan: Plan) -> int:
     if not operations:
         return 0
     end_s = next((each.at_s for each in run.events if each.text == CORE_WORKS), math.inf)
-    if not (run.majority_crashes or catches_up(plan.kinds)):  # else the first phase goes on
+    goes_on = run.majority_crashes or catches_up(plan.kinds) or plan.kinds == (FINITE_QUEUE,)
+    if not goes_on:
         end_s = min(each.invoke_s for each in operations) + SAFETY_S
     return sum(each.outcome is OperationOutcome.OK and each.invoke_s < end_s for each in operations)

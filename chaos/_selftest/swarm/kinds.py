@@ -22,6 +22,7 @@ from chaos._selftest.swarm.loads.saturation import SATURATION
 from chaos._selftest.swarm.loads.shared_cache import SHARED_CACHE
 from chaos._selftest.swarm.outage import EMPTY, LATE, NEVER, OLD
 from chaos._selftest.swarm.plan import ENDS_A_NODE, PlanStep
+from chaos._selftest.swarm.trials.finite_queue import FINITE_QUEUE
 from chaos._selftest.swarm.trials.founders import FOUNDERS
 from chaos._selftest.swarm.trials.fresh_clients import FRESH_CLIENTS
 from chaos._selftest.swarm.trials.full_cache import FULL_CACHE
@@ -425,13 +426,14 @@ KINDS: Final[Mapping[str, Callable[[Scene], list[PlanStep]]]] = {
     FOUNDERS: lambda _: [],
     SHARED_CACHE: lambda _: [],
     FILLS: lambda _: [],
+    FINITE_QUEUE: lambda _: [],
 }
 """Functions that draw a fault, by kind, in the order in which they are called.
 
 The kinds without steps here are loads and trials, which are added elsewhere.
 """
 
-OFF: Final = frozenset({"duplicate_requests", ONLY_ORDERED})
+OFF: Final = frozenset({"duplicate_requests", ONLY_ORDERED, FINITE_QUEUE})
 """Kinds that are drawn only on demand.
 
 The product is known to fail with `duplicate_requests`: the second copy of a request may be refused
