@@ -20,7 +20,7 @@ class RowMemory:
             undersized node does. It never reports that it is full, so the other owners continue.
         room_bytes: returns how many more bytes of rows fit, once cached values have been evicted
             and the pages of release 0.10.0 removed.
-        growth_bytes: returns how many more bytes of rows leave the cache its share.
+        growth_bytes: returns how many more bytes of rows make the node full; negative if it is.
         size_of: returns a node's `--memory-max`, or else the highest that fits its machine; None
             if that is unknown.
         free_bytes: returns how much more the process may allocate without using its reserve.

@@ -38,7 +38,7 @@ class RowAccount:
         ):
             self._free_bytes = max(machine.spare().above_reserve, 0)
             self._measured_at = held.size_bytes
-        free_bytes = self._free_bytes
+        free_bytes, row_bytes_max = self._free_bytes, UNLIMITED_BYTES
         if limit is None:
             room_bytes = records_within(free_bytes) + table.page_bytes
             is_full = is_overrun = False
@@ -47,10 +47,11 @@ class RowAccount:
             # After a conversion, a database is stored twice until its pages have been removed.
             is_doubled = table.page_bytes and room_bytes and free_bytes
             is_full = not (limit.has_room_for_rows() or is_doubled)
+            if not (limit.is_undersized or is_doubled):
+                row_bytes_max = min(limit.row_bytes_max, held.size_bytes + room_bytes)
             # Leaders count the commands that they refuse.
             limit.refusals.value += is_full and not self._was_full
         self._was_full = is_full
-        row_bytes_max = limit.row_bytes_max if limit else UNLIMITED_BYTES
         has_import_room = limit is None or limit.has_room_for_imported_rows()
         sizes = self._sizes.known()
         self._ordered.tell_control(

@@ -111,7 +111,7 @@ class MemoryDatabase:
         if self.blocked and transaction.kind is TransactionKind.PIPELINE:
             # Blocked clients are served after each command. The port sends the others again.
             transaction = attrs.evolve(transaction, commands=transaction.commands[:1])
-        outcome = self._executor.run(self._host.node, transaction, is_full=False)
+        outcome = self._executor.run(self._host.node, transaction)
         self._settle()
         return outcome
 
@@ -139,7 +139,7 @@ class MemoryDatabase:
     def _retry(self, ticket: int, kind: TransactionKind) -> None:
         if (pop := self.blocked.get(ticket)) is not None:
             transaction = attrs.evolve(pop.call.request.transaction, kind=kind)
-            pop.outcome = self._executor.run(self._host.node, transaction, is_full=False)
+            pop.outcome = self._executor.run(self._host.node, transaction)
             if pop.outcome.ending is not Ending.BLOCKED:
                 self.blocked.pop(ticket).has_ended.set()
 
@@ -157,7 +157,7 @@ class MemoryDatabase:
             self._announce(self._number, self.events.take())
 
     def _answer(self, *words: bytes) -> Any:
-        outcome = self._executor.run(self._host.node, Transaction([words]), is_full=False)
+        outcome = self._executor.run(self._host.node, Transaction([words]))
         return decoded(outcome.answers[0])
 
     # ------------------------------------------------------------------ expiry and eviction

@@ -77,6 +77,7 @@ async def test_workers_have_a_reserve_where_producers_are_refused():
             await trio.sleep(0.3)
         raise AssertionError("it was never refused")
 
+    write_first = "redis.call('expire', 'q', 9999) redis.call('set', 'k' .. ARGV[1], ARGV[2])"
     enqueue = "redis.call('hset', 'jobs', 1, 2) redis.call('rpush', 'q', 1)"
     async with ordered(1, memory_max_bytes=500_000, value_max_bytes=30_000) as (_, connect):
         link = await connect("n1")
@@ -90,8 +91,9 @@ async def test_workers_have_a_reserve_where_producers_are_refused():
         assert await say(link, "SADD workers a") == 1
         assert await say(link, "MULTI", "SREM workers a", "LPUSH back a", "EXEC") == [1, 1]
         assert 15 < await repeat_until_refused(lambda key: ["SET", key], 1000) < 40
-        for line in ("XGROUP CREATE s more $ MKSTREAM", "XGROUP CREATECONSUMER s first one"):
-            assert "OOM" in (await say(link, line)).text
+        assert "OOM" in (await say(link, "SET small 1")).text
+        assert await repeat_until_refused(lambda x: ["EVAL", write_first, 0, x], 1000) < 7
+        assert "BUSYGROUP" in (await say(link, "XGROUP CREATE s first $")).text
         assert await say(link, "XGROUP DESTROY s first") == 1
         assert await say(link, "BLMOVE q running LEFT LEFT 1") == "x" * 20_000
 

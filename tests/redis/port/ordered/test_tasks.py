@@ -66,8 +66,8 @@ async def test_a_task_comes_back_until_its_slow_worker_records_it(pop):
 async def test_a_task_comes_back_if_its_record_is_refused_and_its_worker_goes_on(pop):
     async with ordered(1, memory_max_bytes=100_000, value_max_bytes=4096) as (_, connect):
         worker, other = await taken(await connect("n1"), pop), await connect("n1")
-        for key in range(40):
-            await say(other, f"SET {key} {'b' * 4000}")
+        for key in range(100):
+            await say(other, f"SET {key} {'b' * 1000}")
             await trio.sleep(0.05)
         with patch(
             "cluster.redis.core.ordered.leading.redelivery.is_held", return_value=False

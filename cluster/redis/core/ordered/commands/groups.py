@@ -33,6 +33,8 @@ from cluster.redis.core.ordered.commands.streams import (
 CLAIMED: Final = 100
 LOOKS_PER_CLAIM: Final = 10
 """The default COUNT of XAUTOCLAIM, and how many pending entries it looks at for each."""
+PENDING_BYTES: Final = 500
+"""At least twice the memory of a pending entry, so that one read leaves room for other readers."""
 
 NO_GROUP: Final = "NOGROUP No such consumer group '{1}' for key name '{0}'"
 _NO_KEY_OR_GROUP: Final = "NOGROUP No such key '{}' or consumer group '{}'"
@@ -176,27 +178,33 @@ def _xreadgroup(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
             raise CommandError(_NO_LAST_ID.format(text.decode()))
         if text != b">":
             found.append([key, _deliver_again(stream, wanted, id_in(text), keys.wall_ms)])
-        elif new := _deliver(stream, group, wanted, keys.wall_ms):
+        elif new := _deliver(keys, stream, group, wanted):
             found.append([key, new])
         _visit(keys, key, stream.notes, group.name, consumer, got=new and wanted.needs_ack)
     return found or NO_LIST
 
 
-def _deliver(stream: RowStream, group: StreamGroup, read: StreamRead, wall_ms: int) -> list[Answer]:
+def _deliver(
+    keys: KeyRows, stream: RowStream, group: StreamGroup, read: StreamRead
+) -> list[Answer]:
     """Give a consumer the entries that are new to its group, and advance the group past them."""
     if group.last_id >= stream.last_id:
         return []
-    entries = [*islice(stream.between(group.last_id + 1, ID_MAX), read.count)]
+    _, consumer = read.reader
+    count = read.count
+    if read.needs_ack:  # a reader without COUNT could otherwise never drain a full database
+        fitting = keys.room_bytes() / (PENDING_BYTES + 2 * len(group.name + consumer))
+        count = int(max(1, min(count or len(stream), fitting)))
+    entries = [*islice(stream.between(group.last_id + 1, ID_MAX), count)]
     notes, past = stream.notes, stream.notes.past()
     gapless_from = max(stream.first_id(), past.deleted_id + 1) if entries else 0
-    _, consumer = read.reader
     for entry_id, _ in entries:
         has_no_gap = group.read != UNKNOWN and group.last_id >= gapless_from
         entries_read = group.read + 1 if has_no_gap else stream.rank(entry_id, past)
         group.read = min(entries_read, INTEGER_MAX)
         group.last_id = entry_id
     if read.needs_ack:
-        notes.put_pending(PendingEntry(group.name, consumer, each, wall_ms) for each, _ in entries)
+        notes.put_pending(PendingEntry(group.name, consumer, x, keys.wall_ms) for x, _ in entries)
     if entries:
         notes.put(group)
     return entries_answer(entries)

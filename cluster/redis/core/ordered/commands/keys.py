@@ -4,6 +4,7 @@ import random
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from itertools import islice, takewhile
+from math import inf
 from typing import Any, Final, TypeAlias
 
 import attrs
@@ -66,6 +67,7 @@ class KeyRows:
         value_max: most bytes of a string or a member.
         seed: of random choices.
         prefixes: if there are any, commands on all keys see only those that begin with one.
+        room_bytes: returns by how much the rows may grow if the transaction takes a task.
         changed: the expiry of each key that was written or has expired; None if it was deleted.
         expired: those that were deleted, or have lost fields, because their time had come.
         stirred: streams whose groups have changed. That concerns their readers, but not WATCH.
@@ -76,6 +78,7 @@ class KeyRows:
     value_max: int
     seed: int
     prefixes: tuple[bytes, ...]
+    room_bytes: Callable[[], float] = lambda: inf
     changed: dict[bytes, int | None] = attrs.Factory(dict)
     expired: list[bytes] = attrs.Factory(list)
     stirred: list[bytes] = attrs.Factory(list)
