@@ -87,7 +87,10 @@ _PARTIAL: Final = _whole("partial", "1: omit what stalled actors would have to s
 
 ONE_KEY: Final = _key("the key, percent-encoded")
 ARGUMENTS: Final[Mapping[str, tuple[Parameter, ...]]] = {
-    "status": (_PARTIAL,),
+    "status": (
+        _PARTIAL,
+        _whole("local", "1: do not ask the other owners whether a restart is safe", 0, 1),
+    ),
     "members": (_PARTIAL,),
     "stats": (_PARTIAL,),
     "ring": (
@@ -151,7 +154,11 @@ ARGUMENTS: Final[Mapping[str, tuple[Parameter, ...]]] = {
         _whole("until_ms", "include those delays until this time", 0, NUMBER_MAX),
     ),
     "events": (Parameter("after", "only events with a greater number", "integer"),),
-    "report": (_whole("after", "only samples with a greater number", 0, NUMBER_MAX), _PARTIAL),
+    "report": (
+        _whole("after", "only samples with a greater number", 0, NUMBER_MAX),
+        _whole("sync", "1: first write to the disk, and fail if that does not work", 0, 1),
+        _PARTIAL,
+    ),
     "overview": (Parameter("history_of", "limit `history` to this member"),),
     "slow_requests": (_LIMIT,),
     "queues": (_LIMIT,),

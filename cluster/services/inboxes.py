@@ -101,6 +101,7 @@ from cluster.services.messages.replicator import (
     MergeRecords,
     Missed,
     PeerBatch,
+    ProbeDisk,
     RescueRecords,
     RowRoom,
     RowsHalted,
@@ -190,6 +191,7 @@ ToReplicator: TypeAlias = (
     | ScanKeys
     | CountKeys
     | AwaitSaved
+    | ProbeDisk
     | RescueRecords
     | FindLargeKeys
     | GetDigests

@@ -20,10 +20,11 @@ from cluster.config.redis_ports import PortKind
 from cluster.core.failure_detector.members import ObservedState
 from cluster.core.identity.identity import UNRESTRICTED, Identity
 from cluster.core.journal.ledger import BEHIND_S
-from cluster.core.membership.restart import LASTING, obstacles
+from cluster.core.membership.restart import LASTING, known_fitness, obstacles
 from cluster.core.messages.operations import FailureDetail
 from cluster.core.owners.availability import is_cut_off
 from cluster.core.ring.placement.limits import PLACEMENT_VERSION
+from cluster.core.ring.ring import RingView
 from cluster.core.ring.waiting import return_text
 from cluster.core.storage.memory.sizing import memory_max_within
 from cluster.core.telemetry.events import EventLog
@@ -52,7 +53,9 @@ from cluster.management.control.fault_topic import FaultsTopic, NodeFaults
 from cluster.management.control.forwarding import MEMBER, as_own, pass_on
 from cluster.management.control.large_writes import large_writes_topic
 from cluster.management.control.live_topics import LiveTopics, client_family, scraped_clients
+from cluster.management.control.node_reports import ANSWER_SHARE
 from cluster.management.control.overview import Overview
+from cluster.management.control.owner_fitness import NOT_ASKED, ask_fitness
 from cluster.management.control.record_topics import RecordTopics
 from cluster.management.control.ring_bodies import ring_head
 from cluster.management.control.ring_topics import RingTopics
@@ -396,10 +399,10 @@ class ControlApi(ControlAccess):
         self._resp_addresses: Final = resp_addresses or {}
         self.channels: Final = Channels(node.environment.now, config.clock_offset_max_ms)
         self._started_at: float = node.environment.now()
-        self._drain: Final[DrainTopic] = DrainTopic(node, self._own_status, end)
+        self._drain: Final[DrainTopic] = DrainTopic(node, partial(self.answer, "status", {}), end)
         if stalled:
             self._started_at, self._drain.ending = stalled._started_at, stalled._drain.ending  # noqa: SLF001 - same class
-        self._ring: Final = RingTopics(node, self._own_status)
+        self._ring: Final = RingTopics(node, partial(self.answer, "status", {"local": 1}))
         self._live: Final = LiveTopics(
             node,
             self.answer,
@@ -523,9 +526,6 @@ class ControlApi(ControlAccess):
             return self.channels.answer(given)
         return await ask(redis_port_ref(self._node), AnswerTopic(given, timeout_s), timeout_s)
 
-    async def _own_status(self, timeout_s: float) -> Any:
-        return await self.answer("status", {}, timeout_s)
-
     async def _status(self, given: Arguments, timeout_s: float) -> Any:
         """The state of this node: identity, ring, readiness, clock, sizes.
 
@@ -537,6 +537,7 @@ class ControlApi(ControlAccess):
         `protected_bytes_max`; above half of that, `largest_state` says where it is.
         `disk` is None without `--data-dir`. `loss` is a `PossibleLoss`, or None.
         The `trouble` of a disk says why it holds up answers, and is empty if it does not.
+        For `safe_to_restart`, the node asks the other owners. With `local`, it is never true.
         """
         refs, skipped = self._node.refs, self._skipped(given)
         body = self._process_status()
@@ -571,15 +572,21 @@ class ControlApi(ControlAccess):
         unsafe = [reason]
         if ring is not None and members is not None and recovery is not None:
             reason = self._why_not_ready(ring, recovery, silent)
-            if not skipped:
-                unsafe = await self._unsafe_reason(ring, members, recovery, timeout_s)
-        return body | {
+        body |= {
             "ready": not reason,
             "reason": reason,
+            "ending": self._drain.ending or self.events.over,
+        }
+        if ring is not None and members is not None and recovery is not None and not skipped:
+            is_local = bool(given.whole("local", default=0, low=0, high=1))
+            unsafe = await self._unsafe_reason(
+                ring.view, members, recovery, body, timeout_s, is_local=is_local
+            )
+        return body | {
             "safe_to_restart": not unsafe,
             "unsafe_reason": "; ".join(unsafe),
             "unsafe_lasts": bool(unsafe) and all(each in LASTING for each in unsafe),
-            "ending": self._drain.ending or self.events.over,
+            "wall_ms": self._node.environment.machine_ms(),
         }
 
     @cached_property
@@ -607,7 +614,6 @@ class ControlApi(ControlAccess):
             "tombstone_bytes_max": self._config.tombstone_max_bytes,
             "placement": PLACEMENT_VERSION,
             "founds_alone": self._config.founding.founds_alone,
-            "wall_ms": self._node.environment.machine_ms(),
             "uptime_s": round(self._node.environment.now() - self._started_at, 3),
             "clock_offset_max_ms": self._config.clock_offset_max_ms,
             "identities": not self.access_control.authority.is_open,
@@ -731,30 +737,42 @@ class ControlApi(ControlAccess):
         return await ask(self._node.refs.hint_queue, GetHints(), timeout_s)
 
     async def _unsafe_reason(
-        self, ring: RingStatus, members: Members, recovery: RecoveryStatus, timeout_s: float
+        self,
+        view: RingView | None,
+        members: Members,
+        recovery: RecoveryStatus,
+        status: Mapping[str, Any],
+        timeout_s: float,
+        *,
+        is_local: bool,
     ) -> list[str]:
-        """Why stopping this node now would make data unavailable or lose it; empty if it would not.
+        """Why this node is not safe to restart; empty if it is.
 
-        `recovery` has to be newer than `members`. Else a peer that has just restarted would look
-        as if it had complete replicas.
+        It asks the other owners only if it knows of no obstacle itself. `status` is its own.
         """
-        hints = await self._held_hints(timeout_s)
-        disk = await self._disk(timeout_s)
-        found = obstacles(
-            self._node.node_id,
-            ring.view,
-            {each.id for each in members if each.state == STATE_ALIVE},
-            {peer for peer, partitions in recovery.peers.items() if partitions}
-            | recovery.awaiting_rows,
-            hints.targets,
-            wall_ms=self._node.environment.wall_ms(),
-            without_room=recovery.without_room,
+        node, disk = self._node, status["disk"]
+        judge = partial(
+            obstacles,
+            node.node_id,
+            view,
+            hints=(await self._held_hints(timeout_s)).targets,
             has_disk=disk is not None,
             disk_failure="" if disk is None else _disk_trouble(disk, self._config.fsync_interval_s),
         )
-        if {*found}.difference(LASTING) and (names := ", ".join(sorted(recovery.awaiting_rows))):
-            found.append(f"an ordered database is incomplete or stopped at {names} (see doctor)")
-        return found
+        if view is None or view.member(node.node_id) is None:
+            return judge({})
+        known = known_fitness(
+            view,
+            {each.id for each in members if each.state == STATE_ALIVE},
+            {peer for peer, partitions in recovery.peers.items() if partitions},
+            recovery.without_room,
+            node.environment.wall_ms(),
+        )
+        if (found := judge(known)) or is_local:
+            return found or [NOT_ASKED]
+        return judge(
+            await ask_fitness(node, view, members, known, status, ANSWER_SHARE * timeout_s)
+        )
 
     def _role(self, ring: RingStatus) -> str:
         """`owner` if it owns partitions, `coordinator` if it owns none, `none` without a ring.

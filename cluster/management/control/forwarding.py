@@ -19,7 +19,7 @@ from cluster.gateway.access.permissions import Keys, permission_of_topic
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.topics import ROWS_DEFAULT, ROWS_MAX
 from cluster.net.dial_causes import DialCause, cause_of
-from cluster.services.asking import ask
+from cluster.services.asking import ask, ask_any_release
 from cluster.services.messages.link import GetIntroduction
 from cluster.services.messages.peers import STATE_ALIVE, GetMembers
 from cluster.services.node_context import NodeContext
@@ -68,6 +68,13 @@ async def ask_member(
         if cause_of(error) is DialCause.NOT_LISTENING:
             error.with_detail(FailureDetail.NOT_LISTENING)
         raise
+
+
+async def local_status(node: NodeContext, wanted: str, address: str, timeout_s: float) -> Any:
+    """The `status` of another member, for which that asks no further nodes."""
+    return await ask_any_release(
+        lambda **more: ask_member(node, wanted, address, "status", more, timeout_s), local=1
+    )
 
 
 async def pass_on(

@@ -15,7 +15,7 @@ from cluster.core.reserved_keys import INNER_PREFIXES
 from cluster.core.telemetry.busiest_clients import BusiestClients
 from cluster.core.telemetry.history import STEP_S, Sample, row_of_sample
 from cluster.core.telemetry.metrics import Gauge, MetricFamily, Registry
-from cluster.errors import ClusterError, Timeout
+from cluster.errors import ClusterError, Timeout, Unavailable
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.bodies import text_or_b64
 from cluster.gateway.topics import NUMBER_MAX, ROWS_DEFAULT, ROWS_MAX, Topic
@@ -27,8 +27,14 @@ from cluster.redis.topics.reading import OrderedTopics
 from cluster.services.asking import ask
 from cluster.services.messages.front_door import GetClientAddresses, GetClients, GetHotKeys
 from cluster.services.messages.history import GetHistory
-from cluster.services.messages.replicator import FindLargeKeys, GetSlowRequests, LargeKeys
+from cluster.services.messages.replicator import (
+    FindLargeKeys,
+    GetSlowRequests,
+    LargeKeys,
+    ProbeDisk,
+)
 from cluster.services.node_context import NodeContext
+from cluster.services.saved_listings import WAIT_SHARE
 
 CLIENTS_MAX: Final = 1_000
 """Most clients in one answer: the latest ones."""
@@ -44,6 +50,8 @@ SUBSYSTEMS: Final = (
 )
 ACTOR_FIELDS: Final = ("state", "handled", "queue_len", "queue_peak", "queue_capacity", "restarts")
 """Reports need no scope, so they leave out the text of an actor's last error."""
+SYNC_MAX_S: Final = 2.0
+"""With a slower disk, commits would time out."""
 _METRICS: Final = tuple(f"hypercache_dist_{name}" for name in METRICS)
 
 
@@ -89,14 +97,20 @@ class LiveTopics:
     async def _report(self, given: Arguments, timeout_s: float) -> Any:
         """All that a live view of the cluster shows about this node, in one answer.
 
-        `status`, `members`, `ring`, `hints` and `stats` are as those topics answer, but `stats` has
-        only the metrics that `cluster.management.diagnosis` needs. `history` has the samples after
-        `after`. `actors` has the counters of the six subsystems, except those that are disabled.
+        `status` (with `local`), `members`, `ring`, `hints` and `stats` are as those topics answer,
+        but `stats` has only the metrics that `cluster.management.diagnosis` needs. `history` has
+        the samples after `after`. `actors` has the counters of the six subsystems, except those
+        that are disabled.
         """
         after = given.whole("after", default=0, low=0, high=NUMBER_MAX)
         skipped = self._skipped(given)
         arguments = {"partial": 1} if skipped else {}
-        body = {x: await self._answer(x, arguments, timeout_s) for x in ("status", "members")}
+        if given.whole("sync", default=0, low=0, high=1) and self._node.refs.journal is not None:
+            await self._sync_disk(WAIT_SHARE * timeout_s)
+        body = {
+            "status": await self._answer("status", arguments | {"local": 1}, timeout_s),
+            "members": await self._answer("members", arguments, timeout_s),
+        }
         if skipped:  # more actors may have stalled meanwhile
             body["unanswered"] = [x for part in body.values() for x in part.get("unanswered", ())]
         for topic, source in (("ring", "ring_keeper"), ("hints", "hint_queue")):
@@ -114,6 +128,13 @@ class LiveTopics:
                 actor = self._system.cell(name).introspect()
                 body["actors"][name] = {field: getattr(actor, field) for field in ACTOR_FIELDS}
         return body
+
+    async def _sync_disk(self, timeout_s: float) -> None:
+        """Prove that the disk saves a write in time for a commit; raises `Unavailable` if not."""
+        limit_s = min(timeout_s, SYNC_MAX_S)
+        with trio.move_on_after(limit_s):
+            return await ask(self._node.refs.replicator, ProbeDisk(), math.inf)
+        raise Unavailable(f"its disk has not saved a write within {limit_s:.2g} s")
 
     async def _slow_requests(self, given: Arguments, timeout_s: float) -> Any:
         """The slowest requests and Redis commands at this node in the last ten minutes."""

@@ -15,7 +15,7 @@ from cluster.core.ring.placement.limits import PLACEMENT_VERSION
 from cluster.core.ring.ring_spec import RingMember
 from cluster.core.types import NodeId
 from cluster.errors import ClusterError, Timeout
-from cluster.management.control.forwarding import ask_member
+from cluster.management.control.forwarding import local_status
 from cluster.services.asking import ask
 from cluster.services.messages.peers import STATE_ALIVE, GetMembers, GetUnreachable
 from cluster.services.node_context import NodeContext
@@ -62,7 +62,7 @@ async def reports_of(
             if each == node.node_id:
                 status = await own_status(timeout_s)
             else:
-                status = await ask_member(node, each, address, "status", {}, limit_s)
+                status = await local_status(node, each, address, limit_s)
         except ClusterError as error:
             reports[each] = attrs.evolve(reports[each], silent=silence_text(error))
         else:

@@ -15,7 +15,7 @@ from cluster.core.telemetry.history import STEP_S, Sample
 from cluster.errors import ClusterError
 from cluster.gateway.topics import NUMBER_MAX
 from cluster.management.control.actor_health import STUCK_S
-from cluster.management.control.forwarding import AnswerTopic, ask_member
+from cluster.management.control.forwarding import AnswerTopic, local_status
 from cluster.management.control.overview import survey_of
 from cluster.management.control.story_problems import problems_of, record_fault
 from cluster.management.diagnosis.answers import ALIVE, Answer, SurveyedMember, ask_or_partial
@@ -88,9 +88,7 @@ class ProblemRecorder:
 
         async def ask(boot: tuple[str, int]) -> None:
             with suppress(ClusterError):  # it is asked again at a later review
-                status = await ask_member(
-                    self._node, boot[0], running[boot], "status", {}, TIMEOUT_S
-                )
+                status = await local_status(self._node, boot[0], running[boot], TIMEOUT_S)
                 self._peers[boot] = NodeAnswers(boot[0], status, {}, {}, {})
 
         async with trio.open_nursery() as nursery:

@@ -352,6 +352,14 @@ class AwaitSaved(Request[None]):
 
 
 @attrs.frozen
+class ProbeDisk(Request[None]):
+    """Asks `replicator` to write to the disk, and to answer once that is saved.
+
+    It fails with `Unavailable` if the disk is already known not to work.
+    """
+
+
+@attrs.frozen
 class RescuedPage:
     """Values in this node's memory, as readers see them, and the keys whose changes are unsaved."""
 
@@ -447,7 +455,6 @@ class RecoveryStatus:
         needing_void: the peers that need the void members back in order to form quorums.
         disk_trouble: why the disk holds up answers; empty if it works or there is none.
         lacks_rows: whether this node is still recovering the rows of an ordered database.
-        awaiting_rows: the peers that wait for such rows.
     """
 
     recovering: int
@@ -460,7 +467,6 @@ class RecoveryStatus:
     needing_void: frozenset[str] = frozenset()
     disk_trouble: str = ""
     lacks_rows: bool = False
-    awaiting_rows: frozenset[str] = frozenset()
 
     @property
     def without_quorum(self) -> int:

@@ -42,6 +42,7 @@ from cluster.core.messages.operations import (
 from cluster.core.messages.paxos import RegisterPromise
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.output import NodeReply, NodeRequest
+from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage.promises import AWAITED
 from cluster.core.telemetry.metrics import Registry
 from cluster.errors import Unavailable
@@ -61,6 +62,8 @@ TRACED_S: Final = 0.001
 """The part of a wait that is not disk I/O is traced only if it lasts at least this long."""
 OVERDUE_S: Final = 0.1
 """A longer wait is also traced while it lasts, since a disk that fails or hangs never ends it."""
+PROBE_KEY: Final = PREFIX + b"probe"
+"""A key that never exists. A probe has the journal save its absence."""
 
 
 @attrs.define
@@ -74,7 +77,7 @@ class ReplyBatch:
         answers: for peers, by node.
         replies: for clients, by session.
         rounds: the ids of this node's rounds whose local answers wait.
-        listings: the `AwaitSaved` requests that wait.
+        listings: the `AwaitSaved` and `ProbeDisk` requests that wait.
         count: the number of all these.
         size_bytes: their estimated memory.
     """
@@ -192,6 +195,14 @@ class HeldReplies:
         else:
             flush = ledger.flush + 1 if len(ledger.unsaved) else ledger.flush
             self._batch_of(flush, REPLY_BYTES).listings.append(reply)
+
+    def hold_probe(self, reply: Reply[None]) -> None:
+        """Answer once the disk has saved a new change, or fail at once if it does not work."""
+        if trouble := self.trouble():
+            reply.fail(Unavailable(trouble))
+        else:
+            self._ledger.unsaved.note([PROBE_KEY])
+            self._batch_of(self._ledger.flush + 1, REPLY_BYTES).listings.append(reply)
 
     def hold_own(self, round_id: int, keys: Sequence[bytes]) -> bool:
         """Hold the local answer in a round if it must wait. Return whether it is held."""

@@ -24,6 +24,7 @@ from cluster.services.messages.replicator import (
     GetReplicatorStatistics,
     LargeKeys,
     MergeRecords,
+    ProbeDisk,
     RecordPage,
     RescuedPage,
     RescueRecords,
@@ -84,10 +85,13 @@ class RecordQueries:
         counts = self._counter.count(message.selection, message.partition, self._time.wall_ms)
         ctx.answer(message, CountedKeys(counts, *self._state_of_replicas()))
 
-    def await_saved(self, ctx: Context[Never], message: AwaitSaved) -> None:
-        """Answer once the changes that a listing may have seen are on the disk."""
+    def await_saved(self, ctx: Context[Never], message: AwaitSaved | ProbeDisk) -> None:
+        """Answer once a probe, or the changes that a listing may have seen, are on the disk."""
         assert self._held is not None, "without a disk, every page counts as saved"
-        self._held.hold_listing(message, ctx.answer_later(message))
+        if isinstance(message, ProbeDisk):
+            self._held.hold_probe(ctx.answer_later(message))
+        else:
+            self._held.hold_listing(message, ctx.answer_later(message))
 
     def rescue_records(self, ctx: Context[Never], message: RescueRecords) -> None:
         """Answer with a page of the values in the voting replicas, whether saved or not."""

@@ -501,9 +501,6 @@ class ReplicaRecovery:
             ),
             disk_trouble="" if disk is None else disk.trouble(),
             lacks_rows=bool(self.recovery.rows.recovering),
-            awaiting_rows=frozenset(
-                node for node, waits in self.recovery.peer_news.awaits_rows.items() if waits
-            ),
         )
 
     def _recovering_at_peers(self) -> dict[str, int]:

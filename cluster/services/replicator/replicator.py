@@ -52,6 +52,7 @@ from cluster.services.messages.replicator import (
     GetSlowRequests,
     MergeRecords,
     PeerBatch,
+    ProbeDisk,
     RescueRecords,
     RowsHalted,
     RowsHeld,
@@ -309,7 +310,7 @@ class Replicator(Behaviour[ReplicatorMessage]):
                 parts.queries.scan_keys(ctx, message)
             case CountKeys():
                 parts.queries.count_keys(ctx, message)
-            case AwaitSaved():
+            case AwaitSaved() | ProbeDisk():
                 parts.queries.await_saved(ctx, message)
             case RescueRecords():
                 parts.queries.rescue_records(ctx, message)

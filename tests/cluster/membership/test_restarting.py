@@ -117,10 +117,8 @@ async def test_a_node_stays_while_the_others_cannot_reach_each_other():
         await until_safe_to_restart(cluster, "n1")
         cuts = cluster.network.faults.partition("n2", "n3")
         await cluster.wait_reachable("n2", "n1")
-        assert await refusal_of_drain(cluster, "n1") in {  # the first answer is enough
-            "n1 is needed: n2 cannot reach n3",
-            "n1 is needed: n3 cannot reach n2",
-        }
+        reason = await until_unsafe_reason(cluster, "n1", "n2 cannot reach n3; n3 cannot reach n2")
+        assert await refusal_of_drain(cluster, "n1") == f"n1 is needed: {reason}"
         for cut in cuts:
             cut.stop()
         await cluster.wait_reachable("n2", "n1", "n3")

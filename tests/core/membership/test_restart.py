@@ -6,7 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.core.membership.restart import LASTING, obstacles
+from cluster.core.log.owners import owners_in
+from cluster.core.membership import restart
+from cluster.core.membership.restart import LASTING, OwnerFitness, known_fitness
 from cluster.core.ring.decisions import begin, finish
 from cluster.core.ring.ring import RingView
 from cluster.core.ring_automation.absence import change_without
@@ -14,6 +16,15 @@ from cluster.core.values import quorum
 from tests.core.replicator.replication.coordination import view_of
 
 ring = lru_cache(view_of)
+
+
+def obstacles(node, view, reachable, recovering, hints, wall_ms=0, **disk):
+    fitness = known_fitness(view, reachable, recovering, wall_ms=wall_ms) if view else {}
+    return restart.obstacles(node, view, fitness, hints, **disk)
+
+
+def obstacles_among(node, view, **fitness):
+    return restart.obstacles(node, view, {x.id: OwnerFitness() for x in view.members} | fitness, {})
 
 
 @st.composite
@@ -124,3 +135,34 @@ def test_a_void_member_is_no_replica_even_if_it_is_reachable():
 def test_a_node_that_owns_nothing_may_stop():
     assert obstacles("n9", ring(3), {"n9"}, set(), {}) == []
     assert obstacles("n1", None, {"n1"}, set(), {}) == []
+
+
+def test_the_remaining_majority_has_to_be_connected():
+    cut = OwnerFitness(unreached=frozenset({"n3"}))
+    assert obstacles_among("n1", ring(3), n2=cut) == ["n2 cannot reach n3"]
+    assert obstacles_among("n3", ring(3), n2=cut) == []
+    assert obstacles_among("n1", ring(5, 5), n2=cut) == []
+    found = obstacles_among("n1", ring(5, 5), n2=cut, n5=OwnerFitness("n5 fails"))
+    assert found == ["n2 cannot reach n3", "n5 fails"]
+
+
+def test_trouble_with_a_database_concerns_only_its_other_owners():
+    view = ring(5)
+    sick, *others = owners_in(view, 16).current
+    fitness = {sick: OwnerFitness(logs={16: "it is behind"})}
+    needed = {each.id for each in view.members if obstacles_among(each.id, view, **fitness)}
+    assert needed == {*others}
+
+
+@pytest.mark.parametrize(
+    ("full", "is_safe"), [("n1", True), ("n2", False), ("n1 n2", True), ("n2 n3", True)]
+)
+def test_a_disk_without_room_matters_if_the_restart_would_stop_writes(full, is_safe):
+    fitness = dict.fromkeys(full.split(), OwnerFitness(is_full=True))
+    assert (not obstacles_among("n1", ring(3), **fitness)) == is_safe
+
+
+def test_unsaved_changes_matter_only_if_the_others_do_not_suffice():
+    failing = {"has_disk": True, "disk_failure": "No space left"}
+    assert obstacles("n1", ring(3), {"n1", "n2", "n3"}, set(), {}, **failing) == []
+    assert "not saved" in obstacles("n1", ring(1), {"n1"}, set(), {}, **failing)[-1]

@@ -85,7 +85,7 @@ class Announcer:
             self.note_change()
 
     def note_halt(self) -> None:
-        """Announce that this node has stopped an ordered database, so `drain` cannot rely on it."""
+        """Announce that this node has stopped a database, for `drain` in release 0.11.0."""
         self._has_halted = True
         self.note_change()
 

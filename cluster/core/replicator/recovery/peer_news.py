@@ -44,8 +44,6 @@ class PeerNews:
         """The boot and version of each peer's latest announcement."""
         self.needs_void: Final[dict[NodeId, bool]] = {}
         """The `needs_void` field of each peer's latest announcement."""
-        self.awaits_rows: Final[dict[NodeId, bool]] = {}
-        """Likewise, its `awaits_rows` field."""
 
     def hear(self, sender: NodeId, boot: BootId, message: WarmBits) -> HeardNews:
         """Record the boots and recovering partitions that a peer announces."""
@@ -63,7 +61,6 @@ class PeerNews:
         if is_new:
             self._latest[sender] = (boot, message.version)
             self.needs_void[sender] = message.needs_void
-            self.awaits_rows[sender] = message.awaits_rows
             self._coordinator.set_recovering(sender, int.from_bytes(message.warming, "little"))
         # After a confirmation, the peer assumes that this node knows all the announced boots.
         return HeardNews(is_new=is_new, may_confirm=believes_boots)

@@ -10,6 +10,7 @@ disk counts as one of them.
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any, Final
 
 import attrs
@@ -25,7 +26,7 @@ from cluster.redis.port.client import RespClient
 from cluster.redis.port.cluster_queries import ClusterQueries
 from cluster.redis.port.command_log import RUNNING
 from cluster.redis.port.reports.refusals import RefusalLog
-from cluster.services.asking import ask
+from cluster.services.asking import ask, ask_any_release
 from cluster.services.messages.ring_keeper import GetRing
 from cluster.services.node_context import NodeContext
 
@@ -180,7 +181,8 @@ class Durability:
     async def _ask(self, node: str, watch: DiskWatch) -> None:
         asked_at = trio.current_time()
         with suppress(ClusterError):  # its disk does not count
-            status = await self.store.ask("status", node, timeout_s=ASK_S)
+            ask = partial(self.store.ask, "status", node, timeout_s=ASK_S)
+            status = await ask_any_release(ask, local=1)
             watch.note(status, asked_at, trio.current_time())
 
 

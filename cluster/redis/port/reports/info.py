@@ -84,7 +84,7 @@ class InfoCommand:
 
     async def _own_status(self) -> Mapping[str, Any]:
         """The status of this node, which is asked for once; raises `ClusterError`."""
-        self._status = self._status or await self._store.ask("status", self._node.node_id)
+        self._status = self._status or await self._store.ask("status", self._node.node_id, local=1)
         return self._status
 
     def _setting(self, name: str) -> _Fields:

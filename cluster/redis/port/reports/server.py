@@ -4,6 +4,7 @@ Monitors show these answers, and programs decide by them. So what is not known i
 """
 
 from collections.abc import Callable, Collection, Mapping, Sequence
+from functools import partial
 from typing import Any, Final
 
 from cluster.config import Config
@@ -26,7 +27,7 @@ from cluster.redis.port.command_log import SLOWLOG_MAX, CommandLog
 from cluster.redis.port.port import RespStream
 from cluster.redis.port.reports.activity import Activity
 from cluster.redis.port.reports.refusals import RefusalLog
-from cluster.services.asking import ask
+from cluster.services.asking import ask, ask_any_release
 from cluster.services.messages.peers import STATE_ALIVE, GetMembers
 
 SETTINGS: Final[Mapping[str, str]] = {
@@ -160,7 +161,8 @@ class Reports:
     async def _status_if_up(self, node: str, timeout_s: float | None = None) -> Any:
         """A node's status, if it is ready and reaches a quorum for half of the keys; else None."""
         try:
-            status = await self._store.ask("status", node, timeout_s=timeout_s)
+            ask = partial(self._store.ask, "status", node, timeout_s=timeout_s)
+            status = await ask_any_release(ask, local=1)
         except ClusterError:  # it does not take part now
             return None
         lacks_quorum = is_cut_off(status["partitions_without_quorum"], status["partitions"])
