@@ -43,7 +43,7 @@ async def _misses_only(world: World, node: str, away: str) -> bool:
     """Whether a node is ready, and `away` is the only member that it does not see as alive."""
     members = (await world.ask(node, "members"))["members"]
     absent = [each["id"] for each in members if each["state"] != "alive"]
-    return absent == [away] and bool((await world.ask(node, "status"))["ready"])
+    return absent == [away] and bool((await world.local_status(node))["ready"])
 
 
 async def _key_of(world: World, node: str, owner: str) -> str | None:

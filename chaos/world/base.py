@@ -8,6 +8,7 @@ start of the run.
 import abc
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+from functools import partial
 from typing import Any, ClassVar, Final
 
 import attrs
@@ -33,6 +34,7 @@ from cluster.client.methods.arguments import TIMEOUT_S_DEFAULT
 from cluster.core.values import Consistency
 from cluster.errors import ClusterError, Unavailable
 from cluster.net.simulation.fault_rules import FaultRule
+from cluster.services.asking import ask_any_release
 from cluster.services.replicator.memory_manager import PAGE_MAX
 
 Stop = Callable[[], None]
@@ -401,6 +403,10 @@ class WorldBase(abc.ABC):
     @abc.abstractmethod
     async def ask(self, node: str, topic: str, **arguments: Any) -> Any:
         """Send a control request to a node and return its answer, or raise `ClusterError`."""
+
+    async def local_status(self, node: str) -> Any:
+        """Return a node's status without letting it ask its peers, which would sync their disks."""
+        return await ask_any_release(partial(self.ask, node, "status"), local=1)
 
     @abc.abstractmethod
     async def recovering(self) -> list[str]:

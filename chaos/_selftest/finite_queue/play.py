@@ -14,6 +14,7 @@ import trio
 from chaos._selftest.availability import allowances
 from chaos._selftest.availability.full_disk import CallKind
 from chaos._selftest.finite_queue.episodes import RESOURCE_EPISODES
+from chaos._selftest.finite_queue.restarts import SAFE_RESTARTS
 from chaos._selftest.finite_queue.sizes import FULL, QueueSizes
 from chaos._selftest.finite_queue.trial import BULK, NOTICED_S, QueueEpisode, QueueRole, QueueTrial
 from chaos.runner.scenario import Scenario
@@ -22,6 +23,7 @@ from chaos.world import World
 
 _EPISODES: Final[tuple[QueueEpisode, ...]] = (
     *RESOURCE_EPISODES,
+    SAFE_RESTARTS,
 )  # fmt: skip
 EPISODES: Final = {each.name: each for each in _EPISODES}
 

@@ -27,6 +27,7 @@ from cluster.redis.topics.reading import OrderedTopics
 from cluster.services.asking import ask
 from cluster.services.messages.front_door import GetClientAddresses, GetClients, GetHotKeys
 from cluster.services.messages.history import GetHistory
+from cluster.services.messages.journal import GetJournal
 from cluster.services.messages.replicator import (
     FindLargeKeys,
     GetSlowRequests,
@@ -105,7 +106,7 @@ class LiveTopics:
         after = given.whole("after", default=0, low=0, high=NUMBER_MAX)
         skipped = self._skipped(given)
         arguments = {"partial": 1} if skipped else {}
-        if given.whole("sync", default=0, low=0, high=1) and self._node.refs.journal is not None:
+        if given.whole("sync", default=0, low=0, high=1):
             await self._sync_disk(WAIT_SHARE * timeout_s)
         body = {
             "status": await self._answer("status", arguments | {"local": 1}, timeout_s),
@@ -131,9 +132,13 @@ class LiveTopics:
 
     async def _sync_disk(self, timeout_s: float) -> None:
         """Prove that the disk saves a write in time for a commit; raises `Unavailable` if not."""
+        if (journal := self._node.refs.journal) is None:
+            return
         limit_s = min(timeout_s, SYNC_MAX_S)
         with trio.move_on_after(limit_s):
-            return await ask(self._node.refs.replicator, ProbeDisk(), math.inf)
+            await ask(self._node.refs.replicator, ProbeDisk(), math.inf)
+            if (await ask(journal, GetJournal(), math.inf)).behind_s <= SYNC_MAX_S:  # the logs, too
+                return
         raise Unavailable(f"its disk has not saved a write within {limit_s:.2g} s")
 
     async def _slow_requests(self, given: Arguments, timeout_s: float) -> Any:

@@ -151,7 +151,7 @@ class CountLoad:
     async def judge(self) -> None:
         """Ask some nodes at rest, and check all counts."""
         world = self._world
-        ready = [node for node in world.up() if (await world.ask(node, "status"))["ready"]]
+        ready = [node for node in world.up() if (await world.local_status(node))["ready"]]
         may_evict_state = world.may_evict and 0 in world.cache_databases
         for node in ready[:NODES_MAX]:
             async with world.redis_link(world.new_client()) as link:

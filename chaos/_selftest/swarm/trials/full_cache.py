@@ -224,7 +224,7 @@ class FullCache:
     async def _judge_refusal(self, cache: Cache) -> None:
         """Demand that markers or state have used up their room, and that pages are still stored."""
         world = self._world
-        statuses = [await world.ask(node, "status") for node in world.up()]
+        statuses = [await world.local_status(node) for node in world.up()]
         counted = max(each["tombstone_bytes"] for each in statuses) - self._tombstone_max_bytes
         if max(each["protected_bytes"] for each in statuses) < PROTECTED_BYTES_MIN:
             world.found(refused_registers.check(counted, LIMIT_BYTES, world.now_s()))

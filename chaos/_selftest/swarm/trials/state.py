@@ -161,7 +161,7 @@ async def connected(
         if world.has_redis:
             link = await stack.enter_async_context(world.redis_link(world.new_client()))
             if not in_faults:  # some nodes may have ended for good, or have left the ring
-                ready = [node for node in world.up() if (await world.ask(node, "status"))["ready"]]
+                ready = [node for node in world.up() if (await world.local_status(node))["ready"]]
                 await link.open(ready[world.seed % len(ready)])
         yield Caller(world, client.cache, link, database, timeout_s)
 
