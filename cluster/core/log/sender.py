@@ -10,6 +10,7 @@ from typing import Final
 import attrs
 
 from cluster.core.log.comparison import RowComparison
+from cluster.core.log.copying import OutgoingCopy
 from cluster.core.log.entries import Position
 from cluster.core.log.flows import Flow
 from cluster.core.log.follower import (
@@ -21,7 +22,6 @@ from cluster.core.log.follower import (
     STALLED_S,
     Follower,
     FollowerState,
-    OutgoingCopy,
     SentRequest,
 )
 from cluster.core.log.host import LogHost
@@ -34,6 +34,9 @@ from cluster.core.types import NodeId
 
 COPY_BYTES_S: Final = 64 << 20
 """The highest rate of a copy."""
+STAGE_SHARE: Final = 4
+"""A stage of a copy has this share of the entries that are always kept. Fewer bytes than that are
+written meanwhile, but small entries take several times their size in memory."""
 DISK_BYTES_S: Final = 8 << 20
 """A round gets a further second for so many bytes that an owner has to save."""
 
@@ -84,15 +87,19 @@ class LogSender:
     def trim(self) -> None:
         """Drop old entries, but keep more of them while an owner is catching up.
 
-        It would otherwise need copy after copy under heavy load. Only a backlog that exceeds the
+        A burst of writes would otherwise make it begin again. Only a backlog that exceeds the
         rows is slower to send than a copy. It may take half of the free memory.
         """
-        followers, more_bytes = self._quorum.followers.values(), 0
-        if any(map(Follower.is_catching_up, followers)):
-            table, memory = self._log.table, self._host.memory
-            backlog_bytes = min(table.size_bytes, memory.room_bytes(), memory.growth_bytes())
-            more_bytes = max(self.large_bytes, backlog_bytes)
-        self._replica.trim(self._shared if followers else self._log.committed, more_bytes)
+        followers = self._quorum.followers.values()
+        if not any(map(Follower.is_catching_up, followers)):
+            self._replica.trim(self._shared if followers else self._log.committed)
+            return
+        backlog_bytes = min(self._log.table.size_bytes, self._host.memory.growth_bytes())
+        is_copying = any(each.copy for each in followers)  # its old position says nothing
+        self._replica.trim(0 if is_copying else self._shared, max(self.large_bytes, backlog_bytes))
+        for follower in followers:
+            if follower.copy and not self._log.has(follower.copy.position):
+                follower.suspend()
 
     # ------------------------------------------------------------------ rounds
 
@@ -155,11 +162,13 @@ class LogSender:
         self._shared = min(
             [x.status.saved.index if x.status else 0 for x in self._quorum.followers.values()]
         )
-        self._plan_after_answer(follower, status, request is not None and request.is_large)
+        self._plan_after_answer(follower, status, request)
         if self._log.entries_bytes > self._host.limits.entries_bytes:
             self.trim()
 
-    def _plan_after_answer(self, follower: Follower, status: LogStatus, was_large: bool) -> None:
+    def _plan_after_answer(
+        self, follower: Follower, status: LogStatus, request: SentRequest | None
+    ) -> None:
         now, log = self._timers.now, self._log
         is_urgent, was_copying = follower.node in self.urgent, follower.copy is not None
         if status.is_overrun:
@@ -179,8 +188,9 @@ class LogSender:
         elif status.is_overrun:
             self._plan(follower, now + HEARTBEAT_S)
         elif was_copying:
-            self._plan(follower, now + self._host.limits.part_bytes / COPY_BYTES_S)
-        elif is_urgent or was_large or follower.shared_with(log) is None:
+            sent_at = request.sent_at if request else now
+            self._plan(follower, sent_at + self._host.limits.part_bytes / COPY_BYTES_S)
+        elif is_urgent or (request and request.is_large) or follower.shared_with(log) is None:
             self.ask(follower)
         else:
             self._plan(follower, now + LAG_S)
@@ -242,12 +252,12 @@ class LogSender:
                 follower.way = DIRECT  # its answers were only queued behind its own large message
             follower.number = self._number = self._number + 1
             self._send_append(follower, after, pieces)
-        elif follower.copy and follower.copy.can_continue(status):
-            self._send_copy(follower, follower.copy, status)
-            is_large = True
         else:
-            self._begin_image(follower)
-            return
+            copy = follower.copy if follower.copy and follower.copy.can_continue(status) else None
+            if not (copy and self._send_copy(follower, copy, status)):
+                self._begin_image(follower, copy, in_stages=status.takes_changes)
+                return
+            is_large = True
         follower.request = SentRequest(now, is_large)
         self._plan(follower, now + LAG_S + 2 * follower.delay_s)
 
@@ -282,33 +292,46 @@ class LogSender:
 
     # ------------------------------------------------------------------ copies
 
-    def _begin_image(self, follower: Follower) -> None:
-        follower.become(FollowerState.IMAGING)
+    def _begin_image(
+        self, follower: Follower, copy: OutgoingCopy | None, *, in_stages: bool
+    ) -> None:
+        """Prepare the next stage of a copy, or the first of a new one."""
+        follower.become(FollowerState.IMAGING, copy)
         follower.due_at = inf
         if earlier := self._flows.get(follower.node):  # from before a ring change
             self._timers.cancel(earlier)
-        self._flows[follower.node] = self._timers.start(self._make_copy(follower))
+        stage_bytes = self._replica.entries_bytes_max // STAGE_SHARE if in_stages else inf
+        self._flows[follower.node] = self._timers.start(self._make_stage(follower, stage_bytes))
 
-    def _make_copy(self, follower: Follower) -> Flow[None]:
+    def _make_stage(self, follower: Follower, stage_bytes: float) -> Flow[None]:
         image = yield from self._replica.imaging()
-        follower.become(FollowerState.COPYING, OutgoingCopy.of(image))
-        if image.table.row_count:
+        copy, has_rows = follower.copy, bool(image.table.row_count)
+        if has_rows:
             self._comparison.copied[follower.node] = image.position.index
-            self._host.record_event(self._replica.database, LogEvent.COPYING, follower.node)
+        if copy and self._log.has(copy.position):
+            copy.begin_stage(image, self._log.entries_after(copy.position), stage_bytes)
+        else:
+            copy = OutgoingCopy(self._host.limits.part_bytes)
+            copy.begin_stage(image, (), stage_bytes)
+            if has_rows:
+                self._host.record_event(self._replica.database, LogEvent.COPYING, follower.node)
+        follower.become(FollowerState.COPYING, copy)
         self.ask(follower)
 
-    def _send_copy(self, follower: Follower, copy: OutgoingCopy, status: LogStatus) -> None:
-        """Send the next part of a copy, or the last one again."""
-        part, registration = copy.part, self._quorum.registration
-        follower.number = self._number = self._number + 1
+    def _send_copy(self, follower: Follower, copy: OutgoingCopy, status: LogStatus) -> bool:
+        """Send the next part of a copy, or the last one again. Returns False after a stage."""
+        part, registration, number = copy.part, self._quorum.registration, self._number + 1
         if part is None or copy.has_arrived(status):
-            leaves, pieces, is_last = copy.take(self._host.limits.part_bytes)
+            if (content := copy.take()) is None:
+                return False
             part = LogCopy(
-                self._term, self._log.origin, follower.number, status.life,
-                part.first if part else follower.number, part.at + 1 if part else 0,
-                follower.node in registration.members, copy.image.position, leaves, pieces,
-                is_last, registration.gaps,
+                self._term, self._log.origin, number, status.life,
+                part.first if part else number, part.at + 1 if part else 0,
+                follower.node in registration.members, copy.position, content.leaves,
+                content.pieces, content.is_last, registration.gaps, content.changes,
             )  # fmt: skip
-            self._extend(copy.image.table.size_bytes if is_last else 0)
+            self._extend(self._log.table.size_bytes if content.is_last else 0)
+        follower.number = self._number = number
         copy.part = attrs.evolve(part, number=follower.number)
         send_by(self._host, follower.way, follower.node, self._replica.database, copy.part)
+        return True

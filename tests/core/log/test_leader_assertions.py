@@ -38,8 +38,8 @@ PLANTED = {
         "members have all entries",
     ),
     "second image is begun": (
-        "sender", "follower.become(FollowerState.COPYING, OutgoingCopy.of(image))",
-        "self._begin_image(follower)", "IMAGING cannot become IMAGING",
+        "sender", "follower.become(FollowerState.COPYING, copy)",
+        "self._begin_image(follower, copy, in_stages=True)", "IMAGING cannot become IMAGING",
     ),
 }  # fmt: skip
 """The module, the edit, and the assertion that must then fail."""

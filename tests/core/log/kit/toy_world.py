@@ -81,7 +81,7 @@ class ScriptedWorld(ToyWorld):
 
     def __init__(self, **options):
         self.sent, self.is_lost, self.overrun = [], lambda *_: False, set()
-        self.full, self.growth_bytes = set(), 1_000_000
+        self.full, self.growth_bytes, self.room_bytes = set(), 1_000_000, 1_000_000
         super().__init__(0, **options)
         self.is_hostile = False
 
@@ -91,6 +91,7 @@ class ScriptedWorld(ToyWorld):
             is_overrun=lambda: name in self.overrun,
             is_full=lambda: name in self.full,
             growth_bytes=lambda: self.growth_bytes,
+            room_bytes=lambda: self.room_bytes,
         )
         node = super().new_node(memory=memory, **host_fields)
 
