@@ -162,3 +162,27 @@ async def test_the_node_with_the_copy_stops(tmp_path, monkeypatch, is_piped):
     assert (ran.code, ran.out) == (0, b"1 keys\n")
     pieces = [each for part in parts_of(file.read_bytes()) for each in part.pieces]
     assert ({each.key for each in pieces}, tasks_in(pieces)) == ({b"renamed"}, TASKS)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("refills", "is_complete"), [(False, True), (True, False)])
+@virtual()
+async def test_stalled_exports_fail_before_their_old_rows_fill_the_node(refills, is_complete):
+    options = {"memory_max_bytes": 4 << 20, "client_memory_max_bytes": 2 << 20}
+    async with memory_cluster(1, value_max_bytes=60_000, **options) as cluster:
+        push = ["rpush", "q", *["x" * 10_000] * 10]
+        for _ in range(30):
+            await call(cluster, push)
+        pages = [await next_page(cluster, "n1") for _ in range(3)]
+        for _ in range(30):
+            await call(cluster, ["ltrim", "q", 10, -1])
+            if refills:
+                assert await call(cluster, push) == [300]
+            await trio.sleep(0.3)
+        if is_complete:  # all three share the same old rows
+            for page in pages:
+                assert (await next_page(cluster, "n1", page))["pieces"]
+        else:
+            with pytest.raises(InvalidValue, match="lacks memory"):
+                await next_page(cluster, "n1", pages[0])
+            assert not pins_of(cluster, "n1")

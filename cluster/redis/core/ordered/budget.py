@@ -2,6 +2,7 @@
 
 * **Large work** waits in a `CopyLine`, which has a quarter: the large transactions that the leaders
   execute.
+* **Exports** have a quarter for the old rows that they keep (`inspecting`).
 * **One transaction** has at most as many bytes as the whole budget has room for with their copies.
 
 Beside that, the transactions of the node's own clients that wait for a leader have at most as many
@@ -20,6 +21,7 @@ LARGE_WORK_BYTES: Final = 256 * 1024
 COPIES: Final = 4
 """About so many copies of its bytes exist at a node while that works on a transaction."""
 LINE_SHARE: Final = 4
+PINS_SHARE: Final = 4
 LINE_BYTES_MAX: Final = 128 << 20
 """More would be no faster, and would hold up commits on the links between nodes."""
 TRANSACTION_VALUES: Final = 4
@@ -128,11 +130,18 @@ class CopyLine:
 
 
 class LeaderBudget:
-    """The large work of all databases at one node."""
+    """The large work and the exports of all databases at one node."""
 
     def __init__(self, access: BudgetAccess) -> None:
         self._access: Final = access
         self._line: Final = CopyLine()
+        self._pinned_bytes = 0
+
+    def cover_pins(self, size_bytes: int) -> int:
+        """Note the memory that exports keep; returns the part that exceeds their share."""
+        self._pinned_bytes = min(size_bytes, self._access.size_bytes() // PINS_SHARE)
+        self._publish()
+        return size_bytes - self._pinned_bytes
 
     def begin_large(self, database: int, size_bytes: int) -> bool:
         """Whether a database may work on so many bytes now. If not, it keeps its place."""
@@ -148,4 +157,4 @@ class LeaderBudget:
         return was_in_line
 
     def _publish(self) -> None:
-        self._access.note_use(self._line.taken_bytes)
+        self._access.note_use(self._line.taken_bytes + self._pinned_bytes)
