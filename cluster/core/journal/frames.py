@@ -41,7 +41,7 @@ _HEAD: Final = struct.Struct(">4sIQQ")
 _NUMBERS: Final = struct.Struct(">IQ")
 CONTENT_BYTES_MAX: Final = (1 << 32) - 1
 ALLOCATED_BYTES: Final = 64 << 10
-"""A segment grows by multiples of this."""
+"""A segment grows by multiples of this, or of less on a small disk."""
 
 
 class Stored(Protocol):

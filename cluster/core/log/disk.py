@@ -26,7 +26,7 @@ class LogDisk(Protocol):
 
     @property
     def wants_image(self) -> bool:
-        """Whether `begin` should be called: after a start or a failure, or to compact the files."""
+        """Whether `begin` is due, to save the log anew or compact it. Entries may wait for that."""
 
     @property
     def failure(self) -> str:

@@ -41,11 +41,12 @@ def needing_a_thread() -> Iterator[None]:
 
 @attrs.frozen
 class Append:
-    """Bytes for a segment, and the offset at which its frames end so far."""
+    """Bytes for a segment, the offset at which its frames end so far, and its step of growth."""
 
     number: int
     at: int
     content: bytes
+    allocated_bytes: int = ALLOCATED_BYTES
 
 
 class Appender(Protocol):
@@ -143,7 +144,7 @@ class FileAppender:
             self._open_until = now + OPEN_S
         content = append.content
         if (end := append.at + len(content)) > self._size:
-            self._size = end + -end % ALLOCATED_BYTES
+            self._size = end + -end % min(append.allocated_bytes, ALLOCATED_BYTES)
             content += bytes(self._size - end)
         write_synced(self._file, content, append.at)
 

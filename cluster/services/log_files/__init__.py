@@ -1,5 +1,5 @@
 """Keeps each replicated log (`core.log`) on disk, in a series of segments beside the journal.
 
-`contents` defines the format, and `writer` saves and compacts one log. When a node starts, `series`
-loads all logs, and `reading` replays the segments of each.
+`contents` defines the format. `writer` saves and compacts one log, and `backlog` holds what it has
+yet to write. When a node starts, `series` loads all logs, and `reading` replays their segments.
 """

@@ -15,6 +15,8 @@ from cluster.services.journal.files import DAMAGED, OLD, JournalFiles
 from cluster.services.journal.loading import LoadedJournal
 from cluster.services.log_files.reading import first_head, read_log
 
+NO_SPACE: Final = errno.ENOSPC, errno.EDQUOT
+
 
 def series_name(database: int) -> str:
     """Return the beginning of the file names of a database's segments."""
@@ -32,7 +34,7 @@ class LogSeries:
         chain: the segments that a restart would read, oldest first.
         origin: of the log in `chain`.
         last: the highest number that was used. None is used twice, so late writes do no harm.
-        writing: the segment that is being written; 0: none.
+        writing: the draft that is being written; 0: none.
         is_unchanged: whether no writer has used it since it was loaded.
         failure: the error that has kept the log from being saved, if any.
     """
@@ -97,7 +99,7 @@ class LogSeries:
             await self.remove_unused()
             await self.rewrite_tail()
         except OSError as error:  # with a full disk, the node starts, and tries again later
-            if error.errno not in {errno.ENOSPC, errno.EDQUOT}:
+            if error.errno not in NO_SPACE:
                 raise
 
     async def rewrite_tail(self) -> None:
@@ -106,6 +108,20 @@ class LogSeries:
             with suppress(FileNotFoundError):  # `check` notices it
                 await self.files.rewrite(self.chain[-1], self._unproven_from)
         self._unproven_from = None
+
+    async def remove_drafts(self) -> None:
+        """Remove all segments that do not count, including the one that was being written."""
+        self.writing = 0
+        await self.rewrite_tail()
+        await self.remove_unused()
+
+    async def repair(self) -> None:
+        """Durably remove all that follows the log, so that its last segment can be continued."""
+        await self.remove_drafts()
+        await self.check()
+        number = self.chain[-1]
+        await self.files.truncate(number, self.sizes[number])
+        await self.files.rewrite(number, self.sizes[number])
 
     def note_complete(self, origin: int) -> None:
         """Note that the image in the segment being written has replaced all other segments."""

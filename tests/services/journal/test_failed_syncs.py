@@ -116,7 +116,7 @@ class BlockingAppender(FileAppender):
 class LastingDirectory(Directory):
     """A directory for a simulated node. A crash of the node leaves the page cache as it is."""
 
-    crashes = 0
+    crashes = size_bytes = 0
 
     def appender(self):
         return BlockingAppender(self._open_segment, self._note_took)

@@ -26,45 +26,48 @@ async def test_a_power_cut_at_any_step_keeps_all_reported_entries(seeds):
 def reports_before_the_sync(patch):
     append = LogWriter._append
 
-    def early(writer, generation, contents):
-        if writer._leads_up:
-            writer._report(generation.position)
-        yield from append(writer, generation, contents)
+    def early(writer, number, contents):
+        if (tail := writer._intact_tail()) and tail.entries:
+            writer._report(tail.entries[0].position)
+        yield from append(writer, number, contents)
 
     patch.setattr(LogWriter, "_append", early)
 
 
 def reports_before_the_end_mark(patch):
-    take = LogWriter._take
+    extend = LogWriter._extend
 
-    def early(writer, generation):
-        writer._leads_up = True
-        return take(writer, generation)
+    def early(writer, draft, contents):
+        yield from extend(writer, draft, contents)
+        if draft is writer._draft and writer._tail is None:
+            writer._report(draft.backlog.position)
 
-    patch.setattr(LogWriter, "_take", early)
+    patch.setattr(LogWriter, "_extend", early)
 
 
 def deletes_before_the_end_mark(patch):
-    remove = LogSeries.remove_unused
-    note = LogWriter._note_progress
+    create = LogWriter._create
 
-    def early(writer, generation, contents):
-        if generation.continues:
-            writer._series.chain = [writer._series.writing]
-            writer._ctx.start_task(writer._beside_writes, lambda: remove(writer._series), name="")
-        return note(writer, generation, contents)
+    def early(writer, draft):
+        writer._series.chain, writer._tail = [], None
+        yield from create(writer, draft)
 
-    patch.setattr(LogWriter, "_note_progress", early)
+    patch.setattr(LogWriter, "_create", early)
 
 
-def continues_after_a_failure(patch):
-    note = LogWriter._note_failure
+def ends_a_draft_without_the_reported_entries(patch):
+    extend = LogWriter._extend
 
-    def forgetful(writer, error):
-        note(writer, error)
-        writer._leads_up = bool(writer._series.chain)
+    def hasty(writer, draft, contents):
+        if tail := writer._intact_tail():
+            draft.backlog.note_saved(max(0, len(draft.backlog.entries) - len(tail.entries)))
+        yield from extend(writer, draft, contents)
 
-    patch.setattr(LogWriter, "_note_failure", forgetful)
+    patch.setattr(LogWriter, "_extend", hasty)
+
+
+def continues_without_a_repair(patch):
+    patch.setattr(LogSeries, "repair", LogSeries.remove_drafts)
 
 
 @pytest.mark.slow
@@ -74,7 +77,8 @@ def continues_after_a_failure(patch):
         reports_before_the_sync,
         reports_before_the_end_mark,
         deletes_before_the_end_mark,
-        continues_after_a_failure,
+        ends_a_draft_without_the_reported_entries,
+        continues_without_a_repair,
     ],
 )
 @virtual(horizon_s=1e6)

@@ -10,12 +10,14 @@ import pytest
 import trio
 
 from actors.testing import virtual
+from cluster.core.log.changes import CLEAR
 from cluster.services.journal.files import Directory
 from cluster.services.journal.memory_files import MemoryFiles
 from cluster.services.log_files import writer
 from cluster.services.log_files.writer import CHECK_S, WriterLimits
 from tests.kit.threads import refuse_a_thread
 from tests.services.log_files.owner import EMPTY, SERIES, Owner, load, owner_on, state_of
+from tests.services.log_files.segments import two_segments
 
 
 async def restarted(disk):
@@ -28,18 +30,110 @@ def row(key, size):
     return msgpack.packb({key: bytes(size)})
 
 
+ROWS = {b"%d" % number: bytes(1000) for number in range(60)}
+LIMITS = WriterLimits(portion_bytes=2000)
+
+
+@pytest.mark.parametrize("used_share", [0.01, 0.6, 0.95])
+@pytest.mark.parametrize("torn", [b"", bytes(300), b"torn" * 200], ids=["clean", "zeros", "torn"])
 @virtual()
-async def test_commits_do_not_wait_for_the_image_after_a_restart():
+async def test_a_start_continues_the_log(used_share, torn):
     disk = MemoryFiles(latency_s=0.0001)
-    async with owner_on(disk):
-        pass
-    async with owner_on(disk) as owner:
+    async with owner_on(disk, LIMITS) as owner:
+        owner.copy(rows=ROWS)
+        await owner.saved()
+        await trio.sleep(1)
+    await disk.series(SERIES).append(2, torn)
+    disk.size_bytes = int(disk.used_bytes / used_share)
+    async with owner_on(disk, LIMITS) as owner:
         owner.commit()
         await owner.saved()
-        assert owner.series.chain == [1, 2], "the image is incomplete"
+        await trio.sleep(2 * CHECK_S)
+        assert (owner.series.last, owner.lines) == (2, [])
         assert await restarted(disk) == state_of(owner.log)
+
+
+@virtual()
+async def test_a_start_continues_a_compaction_of_the_last_release_on_a_nearly_full_disk():
+    (segments, state), disk = await two_segments(), MemoryFiles()
+    for number, data in segments.items():
+        await disk.series(SERIES).create(number, data)
+    disk.size_bytes = disk.used_bytes + 200
+    async with owner_on(disk) as owner:
+        assert state_of(owner.log) == state
+        owner.commit([row(b"key", 10)])
+        await owner.saved()
+        assert owner.series.chain == [1, 2]
+        assert await restarted(disk) == state_of(owner.log)
+
+
+@virtual()
+async def test_commits_continue_while_compactions_fail(monkeypatch):
+    async def append_only_to_the_log(number, content):
+        if number > 2:
+            raise OSError(errno.EDQUOT, "Disk quota exceeded")
+        await MemoryFiles.append(files, number, content)
+
+    disk = MemoryFiles(latency_s=0.0001, size_bytes=1_000_000)
+    async with owner_on(disk, LIMITS) as owner:
+        owner.copy(rows=ROWS)
+        await owner.saved()
+        monkeypatch.setattr(files := disk.series(SERIES), "append", append_only_to_the_log)
+        for _ in range(100):
+            owner.commit([row(b"key", 1000)])
+            await trio.sleep(0.02)
+            assert (owner.reported, owner.writer.failure) == (owner.log.last, "")
+        assert [level for level, _ in owner.lines] == ["warning"] * 2
+        assert await restarted(disk) == state_of(owner.log)
+        monkeypatch.undo()
+        await trio.sleep(CHECK_S)
+        assert disk.used_bytes < 70_000
+
+
+@virtual()
+async def test_an_entry_that_did_not_fit_is_appended_although_no_image_fits():
+    disk = MemoryFiles()
+    async with owner_on(disk, LIMITS) as owner:
+        owner.copy(rows=ROWS)
         await trio.sleep(1)
-        assert [number for number, _ in await disk.series(SERIES).sizes()] == [2]
+        used_bytes = disk.used_bytes
+        disk.size_bytes = used_bytes + 40_000
+        owner.commit([row(b"%d" % number, 1000) for number in range(45)])
+        await trio.sleep(0.1)
+        assert (owner.writer.failure, disk.used_bytes) == ("No space left on device", used_bytes)
+        disk.size_bytes += 10_000
+        await owner.saved()
+        assert owner.series.last == 2
+        assert await restarted(disk) == state_of(owner.log)
+
+
+@pytest.mark.parametrize("disk_bytes", [66_000, 1 << 20])
+@virtual()
+async def test_deleted_rows_give_their_space_back_within_a_second(disk_bytes):
+    disk = MemoryFiles()
+    async with owner_on(disk, LIMITS) as owner:
+        owner.copy(rows=ROWS)
+        await trio.sleep(1)
+        disk.size_bytes = disk_bytes
+        owner.commit([CLEAR])
+        owner.log.committed = owner.log.last.index
+        owner.log.apply_some()
+        await trio.sleep(1)
+        assert disk.used_bytes < 1000
+        assert owner.lines == []
+
+
+@virtual()
+async def test_a_copy_that_does_not_fit_is_not_begun_and_keeps_the_old_log():
+    disk = MemoryFiles(size_bytes=50_000)
+    async with owner_on(disk, LIMITS) as owner:
+        before = state_of(owner.log)
+        owner.copy(rows=ROWS)
+        await trio.sleep(5)
+        assert (owner.writer.failure, owner.series.last) == ("No space left on device", 1)
+        assert await restarted(disk) == before
+        disk.size_bytes = 80_000
+        await owner.saved()
 
 
 @virtual(horizon_s=1000)
@@ -52,7 +146,7 @@ async def test_small_commits_write_little_and_the_files_stay_bounded():
             sizes.append(owner.series.size_bytes)
         written = owner.registry.find("hypercache_dist_journal_written_bytes_total").labels().value
         assert owner.series.last > 3
-        assert max(sizes) < 4.2 * owner.log.table.memory_bytes
+        assert max(sizes) < 3 * owner.log.table.memory_bytes + 50_000
         assert written / 600 < 1.6 * (400 + 50)
 
 
@@ -61,7 +155,7 @@ async def test_a_large_uncommitted_entry_is_not_compacted_again_and_again():
     async with owner_on(MemoryFiles()) as owner:
         owner.commit([row(b"%d" % number, 1000) for number in range(30)])
         await trio.sleep(3 * CHECK_S)
-        assert owner.series.chain == [2]
+        assert owner.series.chain == [1]
 
 
 @virtual()
@@ -72,7 +166,7 @@ async def test_a_hung_disk_has_a_bounded_queue_and_then_saves_an_image():
         for _ in range(100):
             owner.commit([row(b"key", 100)])
             await trio.sleep(0.01)
-        assert (owner.writer._current, owner.writer._next) == (None, None)
+        assert (owner.writer._tail, owner.writer._draft) == (None, None)
         assert owner.reported == reported
         end()
         await owner.saved()
