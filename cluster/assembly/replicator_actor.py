@@ -117,6 +117,7 @@ def make_replicator(
         read_repair=not config.no_read_repair,
         memory_max=config.memory_max_bytes,
         evicts=config.eviction != "none",
+        ordered_caches=config.ordered_caches,
         clock_doubt=wiring.environment.why_unsure,
         is_clock_learned=wiring.environment.is_learned,
     )

@@ -14,7 +14,7 @@ from cluster.client.control.owner_poll import OwnerPoll
 from cluster.core.values import quorum
 from cluster.errors import Unavailable
 
-_EVICTED: Final = "hypercache_dist_evicted_total"
+_EVICTED: Final = "hypercache_dist_evicted_total", "hypercache_dist_ordered_evicted_total"
 
 
 @attrs.frozen
@@ -91,7 +91,9 @@ class EvictionWatch:
         async def ask(owner: str) -> None:
             status = await self._control("status", node=owner)
             metrics = (await self._control("stats", node=owner))["metrics"]
-            series = metrics[_EVICTED]["series"] if _EVICTED in metrics else ()
+            series = [
+                each for name in _EVICTED if name in metrics for each in metrics[name]["series"]
+            ]
             counts[owner] = _OwnerCounts(
                 boot=status["boot"],
                 evicted=int(sum(each["value"] for each in series)),

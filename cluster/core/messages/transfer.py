@@ -150,6 +150,7 @@ class WarmBits:
             cannot form all quorums.
         evicts: whether the sender evicts at `memory_bytes`.
         awaits_rows: whether the sender waits for the rows of an ordered database.
+        ordered_caches: the databases of the sender's `--resp-ordered-evict`.
     """
 
     version: int
@@ -163,6 +164,7 @@ class WarmBits:
     needs_void: bool = False
     evicts: bool = False
     awaits_rows: bool = False
+    ordered_caches: list[int] = attrs.field(factory=list)
 
 
 @attrs.frozen

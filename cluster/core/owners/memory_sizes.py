@@ -42,6 +42,7 @@ class MemorySizes:
     """The sizes of a node and its peers. An unreachable peer keeps its size until it is gone.
 
     Attributes:
+        caches: the ordered databases that each peer has last declared to be caches.
         look_at: when to call `follow_peers` next, even if no peer connects or disconnects.
     """
 
@@ -50,6 +51,7 @@ class MemorySizes:
         self.own_bytes = own_bytes or UNLIMITED_BYTES
         self._peers: Final[dict[NodeId, int]] = {}
         self._evicts: Final[dict[NodeId, bool]] = {}
+        self.caches: Final[dict[NodeId, tuple[int, ...]]] = {}
         self._gone_at: dict[NodeId, float] = {}
         self._gone: set[NodeId] = set()
         self.look_at = inf

@@ -164,8 +164,9 @@ def _memory(situation: Situation) -> Finding:
     if any(map(_is_mostly_ordered, full)):
         more_for_rows = "raise --memory-max on all nodes, since each owner holds a database whole"
         advice = (
-            "ordered databases are never evicted: let their queues drain, or delete keys "
-            f"(hypercache large-keys); otherwise {with_restarts(situation, more_for_rows)}"
+            "let the queues of the ordered databases drain, delete keys (hypercache large-keys), "
+            "or declare caches with --resp-ordered-evict; "
+            f"otherwise {with_restarts(situation, more_for_rows)}"
         )
     if any(map(_marker_bytes, full)):
         advice = (
@@ -239,10 +240,11 @@ def _void(situation: Situation) -> Iterator[Finding]:
 
 
 def _is_nearly_full(node: NodeAnswers) -> bool:
-    """Whether the records of a node take nearly all memory that they may."""
+    """Whether the records of a node take nearly all memory that they may, apart from caches."""
     status = node.status
+    cache_bytes = sum(each["row_bytes"] for each in status.get("logs", ()) if each.get("is_cache"))
     return any(
-        status.get(limit) and status[used] > MEMORY_SHARE_MAX * status[limit]
+        status.get(limit) and status[used] - cache_bytes > MEMORY_SHARE_MAX * status[limit]
         for used, limit in (("memory_bytes", "memory_max"), ("row_bytes", "row_bytes_max"))
     )
 

@@ -5,11 +5,14 @@ They read only fields of `status` that stay the same while a node runs.
 
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
+from typing import Final
 
 from cluster.config.redis_ports import PortKind
 from cluster.management.diagnosis.advice import with_restarts
 from cluster.management.diagnosis.findings import Check, Finding, grouped, judged, named, nodes_that
 from cluster.management.diagnosis.situation import Situation
+
+_ORDERED_EVICT: Final = "--resp-ordered-evict"
 
 
 def check_setup(situation: Situation) -> Iterator[Finding]:
@@ -30,13 +33,19 @@ def _options(situation: Situation) -> Iterator[Finding]:
     """Compare each option among the nodes that report it."""
     values = defaultdict[str, dict[str, str]](dict)
     for node in situation.nodes:
-        for flag, text in node.status.get("options", {}).items():
+        options = node.status.get("options", {})
+        for flag, text in ({_ORDERED_EVICT: "none"} | options).items():  # 0.11.0 evicts nothing
             values[flag][node.id] = text
     differing = {flag: each for flag, each in values.items() if len({*each.values()}) > 1}
     if not differing:
         return
     odd = sorted({node for each in differing.values() for node in _minority(each) or each})
     advice = "give all nodes the same options: otherwise results depend on the node that is used"
+    if _ORDERED_EVICT in differing:
+        advice = (
+            f"give all nodes the same options: while its owners differ in {_ORDERED_EVICT}, "
+            "nothing is evicted from an ordered database, so it can fill their memory"
+        )
     intervals = differing.get("--fsync-interval", {}) if len(differing) == 1 else {}
     if "0s" in intervals.values():  # the nodes that can lose writes must change, however many
         odd = sorted(node for node, text in intervals.items() if text != "0s")

@@ -492,6 +492,8 @@ class RowRoom:
     sizes: tuple[tuple[str, int], ...] = ()
     row_bytes_max: int = UNLIMITED_BYTES
     has_import_room: bool = True
+    caches: tuple[tuple[str, tuple[int, ...]], ...] = ()
+    """See `MemorySizes`."""
 
 
 @attrs.frozen

@@ -144,7 +144,13 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> BuiltRepl
         memory_watch=MemoryWatch(
             node, time, replicas, options.machine, dispatcher.recovery.follow_size, refusals
         ),
-        rows=RowAccount(replicas, dispatcher.recovery.sizes, node.refs.ordered, options.machine),
+        rows=RowAccount(
+            replicas,
+            dispatcher.recovery.sizes,
+            node.refs.ordered,
+            options.machine,
+            has_caches=bool(options.settings.ordered_caches),
+        ),
         popular=popular,
         followers=followers,
         queries=queries,

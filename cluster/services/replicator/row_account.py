@@ -21,7 +21,10 @@ class RowAccount:
         sizes: MemorySizes,
         ordered: Ref[RowRoom],
         machine: MachineMemory | None,
+        *,
+        has_caches: bool,
     ) -> None:
+        self._has_caches: Final = has_caches
         self._replicas: Final = replicas
         self._sizes: Final = sizes
         self._ordered: Final = ordered
@@ -43,19 +46,20 @@ class RowAccount:
             room_bytes = records_within(free_bytes) + table.page_bytes
             is_full = is_overrun = False
         else:
-            room_bytes, is_overrun = limit.room_for_rows, limit.refuses_rows()
+            room_bytes, is_overrun = max(limit.room_for_rows, 0), limit.refuses_rows()
             # After a conversion, a database is stored twice until its pages have been removed.
             is_doubled = table.page_bytes and room_bytes and free_bytes
             is_full = not (limit.has_room_for_rows() or is_doubled)
             if not (limit.is_undersized or is_doubled):
-                row_bytes_max = min(limit.row_bytes_max, held.size_bytes + room_bytes)
-            # Leaders count the commands that they refuse.
-            limit.refusals.value += is_full and not self._was_full
+                row_bytes_max = min(limit.row_bytes_max, held.size_bytes + limit.room_for_rows)
+            # Leaders count the commands that they refuse. With caches, there may be none.
+            limit.refusals.value += is_full and not (self._was_full or self._has_caches)
         self._was_full = is_full
         has_import_room = limit is None or limit.has_room_for_imported_rows()
         sizes = self._sizes.known()
         self._ordered.tell_control(
             RowRoom(
-                is_full, is_overrun, room_bytes, free_bytes, sizes, row_bytes_max, has_import_room
+                is_full, is_overrun, room_bytes, free_bytes, sizes, row_bytes_max, has_import_room,
+                (*self._sizes.caches.items(),) if self._has_caches else (),
             )
-        )
+        )  # fmt: skip

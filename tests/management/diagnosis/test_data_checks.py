@@ -303,5 +303,5 @@ def test_ordered_databases_that_fill_the_memory_are_named(keys, is_ordered):
     [(_, seen, advice)] = found(seen_by("n1", keys=keys, metrics=[("evicted_total", 3)], **sizes))
     assert seen.startswith("3 values were evicted so far; ")
     assert seen.endswith(f"for ordered databases and {keys:,} other keys")
-    assert advice.startswith("ordered databases are never evicted") == is_ordered
+    assert advice.startswith("let the queues of the ordered databases") == is_ordered
     assert ("TTLs" in advice) != is_ordered

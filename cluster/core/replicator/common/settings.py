@@ -25,6 +25,7 @@ class Settings:
         small_record_bytes: up to this size, every owner in a direct read sends the whole record.
         memory_max: memory limit for records in bytes, or 0 for no limit; see `MemoryLimit`.
         evicts: whether the node evicts records when that limit is reached.
+        ordered_caches: the databases of `--resp-ordered-evict`, which peers are told.
         resend_first_s: delay before the first resend.
         hedging: whether a read asks an additional owner when the first ones are slow.
         hedge_max_s: maximum delay before a hedge.
@@ -52,6 +53,7 @@ class Settings:
     repair_keys: int = 200
     memory_max: int = 0
     evicts: bool = True
+    ordered_caches: tuple[int, ...] = ()
     clock_doubt: Callable[[], str] = lambda: ""
     is_clock_learned: Callable[[], bool] = lambda: False
     commands: KeyCommands | None = None

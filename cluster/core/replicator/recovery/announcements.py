@@ -53,7 +53,8 @@ class Announcements:
     Version numbers increase within one boot of this node.
     """
 
-    def __init__(self, *, evicts: bool = False) -> None:
+    def __init__(self, *, evicts: bool = False, ordered_caches: tuple[int, ...] = ()) -> None:
+        self._ordered_caches: Final = ordered_caches
         self._evicts: Final = evicts
         self._version = 1
         self._boots_version = 1
@@ -189,6 +190,7 @@ class Announcements:
             needs_void=self._needs_void,
             evicts=self._evicts,
             awaits_rows=self._awaits_rows,
+            ordered_caches=[*self._ordered_caches],
         )
 
     def on_heard(self, node: NodeId, boot: BootId, message: WarmBitsHeard) -> None:

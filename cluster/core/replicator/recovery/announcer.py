@@ -44,7 +44,9 @@ class Announcer:
         self._rows: Final = rows
         self._counters: Final = counters
         evicts = coordinator.settings.evicts and coordinator.settings.memory_max > 0
-        self._announcements: Final = Announcements(evicts=evicts)
+        self._announcements: Final = Announcements(
+            evicts=evicts, ordered_caches=coordinator.settings.ordered_caches
+        )
         self._changing_epoch = 0
         """The ring's epoch during a ring change, otherwise 0."""
         self._has_changed = True

@@ -307,6 +307,7 @@ class Recovery:
         if heard.is_new:
             if self.disk is not None:
                 self._on_disk_news(self.disk, sender, boot, message)
+            self.sizes.caches[sender] = tuple(message.ordered_caches)
             size_bytes, is_recovering = message.memory_bytes, any(message.warming)
             if self.sizes.hear(
                 sender, size_bytes, is_recovering=is_recovering, evicts=message.evicts

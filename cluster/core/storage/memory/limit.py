@@ -266,13 +266,16 @@ class MemoryLimit:
 
     @property
     def room_for_rows(self) -> int:
-        """How many more bytes of rows fit, without cached values and the pages of 0.10.0."""
+        """How many more bytes of rows fit, without cached values and the pages of 0.10.0.
+
+        It is negative if there are too many.
+        """
         table = self._table
         if self.evicts:
             kept_bytes = table.row_bytes + table.protected_bytes
         else:
             kept_bytes = table.held_bytes - table.page_bytes
-        return max(self.bytes_max - kept_bytes, 0)
+        return self.bytes_max - kept_bytes
 
     def admit(self, keys: Sequence[bytes], records: Sequence[bytes]) -> Sequence[int]:
         """Admit client writes at a node that may not evict, and return the admitted positions.

@@ -16,11 +16,11 @@ Transactions on Storage 13, 2017), with two differences:
 Each owner sees only some of a key's uses. Whenever a key's count reaches a power of two, the key
 has **risen** and is reported to the other owners. With ageing, a popular key rises repeatedly.
 
-The sketch has a fixed size of one byte per counter. It uses no clock and no randomness, and makes
+The sketch takes one byte per counter. It uses no clock and no randomness, and makes
 no eviction decisions.
 """
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Final
 
@@ -108,6 +108,13 @@ class Popularity:
         """
         self._pace = min(max(len(self._first) >> keys.bit_length(), 1), PACE_MAX)
 
+    def grow(self, counters: int) -> None:
+        """Double the rows until they have so many counters. All keys keep their popularity."""
+        while len(self._first) < counters:
+            self._first *= 2
+            self._second *= 2
+        self._mask = len(self._first) - 1
+
     def note(self, keys: Sequence[bytes]) -> None:
         """Record one use of each key."""
         noted = self.noted
@@ -142,6 +149,13 @@ class Popularity:
         first = self._first[hashed & mask]
         second = self._second[(hashed >> _ROW_SHIFT) & mask]
         return min(first, second)
+
+    def of_many(self, keys: Sequence[bytes]) -> Iterator[int]:
+        """Like `of` for each key, but several times faster."""
+        hashes, masked = [*map(hash_of, keys)], self._mask.__and__
+        firsts = map(self._first.__getitem__, map(masked, hashes))
+        seconds = map(self._second.__getitem__, map(masked, map(_ROW_SHIFT.__rrshift__, hashes)))
+        return map(min, firsts, seconds, strict=True)
 
     def take_risen(self, most: int) -> dict[int, int]:
         """Count the buffered uses, then pop the counts of up to `most` risen keys, by hash."""

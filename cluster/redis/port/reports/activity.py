@@ -64,7 +64,8 @@ class Activity:
             "total_net_input_bytes": self.input_bytes,
             "total_net_output_bytes": self.output_bytes,
             "rejected_connections": total_of(registry, "resp_connections_total", "refused"),
-            "evicted_keys": total_of(registry, "evicted_total"),
+            "evicted_keys": total_of(registry, "evicted_total")
+            + total_of(registry, "ordered_evicted_total"),
             "keyspace_hits": total_of(registry, "keys_read_total", "hit"),
             "keyspace_misses": total_of(registry, "keys_read_total", "miss"),
         }

@@ -52,6 +52,7 @@ _IN_ROWS: Final[Mapping[type, type[RowCollection]]] = {
 }
 _KINDS: Final[Sequence[type[RowCollection]]] = (*_IN_ROWS.values(), RowStream)
 _BY_LETTER: Final = {each.letter: each for each in _KINDS}
+COLLECTION_LETTERS: Final = frozenset(_BY_LETTER)
 _SHORT: Final = b"s"
 _LONG: Final = b"t"
 _ABSENT: Final = b""

@@ -97,6 +97,9 @@ class NotingDatabase(Database):
                 log.add(*event)
         return answer
 
+    def _note_eviction(self, key: bytes) -> None:
+        self._log.add("e", "evicted", key)
+
     def _execute(self, command: RedisCommand, words: Sequence[bytes]) -> Answer:
         logged_bytes = self._log.size_bytes
         try:
