@@ -30,7 +30,8 @@ from django_celery import app
 browser = Client(SERVER_NAME="127.0.0.1")
 task = browser.post("/orders/7").json()["task"]
 app.AsyncResult(task).get()
-assert browser.get(f"/tasks/{task}").json() == {"invoice": "invoice-7.pdf"}
+assert browser.get("/invoice").json() == {"invoice": "invoice-7.pdf"}
+assert browser.get("/prices/3").json() == {"price": 30}
 """
 
 
@@ -38,6 +39,7 @@ assert browser.get(f"/tasks/{task}").json() == {"invoice": "invoice-7.pdf"}
 def program(cluster, folder, *arguments):
     variables = {
         "PYTHONPATH": os.pathsep.join([f"{ROOT}/docs/examples", f"{ROOT}/tests/process/kit"]),
+        "REDIS_URL": f"redis://{cluster.node('n3').resp_ordered}",
         "BROKER_NODES": ",".join(node.resp_ordered for node in cluster.nodes),
     }
     with subprocess.Popen(

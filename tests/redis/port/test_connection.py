@@ -54,11 +54,10 @@ async def test_a_pipeline_keeps_the_order_on_each_key():
 
 @pytest.mark.slow
 @virtual()
-async def test_a_command_that_needs_an_ordered_database_names_its_url():
+async def test_a_command_that_needs_an_ordered_database_names_its_port():
     async with redis_cluster(3) as cluster:
         say = await talker(cluster)
         error = "ERR 'rename' needs an ordered database: connect to the port of --resp-ordered"
-        error += ", or the port of --resp-ordered"
         assert await say("RENAME a b") == f"-{error}"
         lines = (b"MULTI", b"SET a 1", b"RENAME a b", b"EXEC", b"GET a")
         _, _, refused, ended, value = await say.many(*(line.split() for line in lines))

@@ -1,4 +1,4 @@
-"""Celery, with the settings of docs/examples/django_celery.py."""
+"""Celery, with the settings of docs/queues.md, and sentinels."""
 
 import json
 from base64 import b64decode
