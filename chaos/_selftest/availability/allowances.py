@@ -51,7 +51,7 @@ def check(samples: Sequence[NodeUsage], memory_max_bytes: int) -> list[Violation
         for what, used_bytes, allowed_bytes in (
             ("files", each.file_bytes, FILES_FACTOR * data_bytes + FILES_FIXED_BYTES),
             ("records", each.record_bytes, RECORDS_FACTOR * memory_max_bytes),
-            ("rows and entries", each.held_bytes, PLANNED_FACTOR * memory_max_bytes),
+            ("rows, entries and exports", each.held_bytes, PLANNED_FACTOR * memory_max_bytes),
         ):
             excess = used_bytes - allowed_bytes
             if excess > 0 and (what not in worst or excess > worst[what][0]):

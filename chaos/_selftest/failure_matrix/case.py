@@ -87,12 +87,12 @@ class Case:
         retired: the nodes that are no members any more.
     """
 
-    def __init__(self, world: SimulatedWorld, illness: Illness) -> None:
-        """Draw the nodes of a healthy cluster that play a part."""
+    def __init__(self, world: SimulatedWorld, illness: Illness, sick: str) -> None:
+        """Draw the further nodes of a healthy cluster that play a part."""
         self.world: Final = world
         self.illness: Final = illness
         self.rng: Final = random_stream(world.seed, f"table/{illness.name}")
-        sick, peer, third = self.rng.sample(world.nodes, 3)
+        peer, third = self.rng.sample([node for node in world.nodes if node != sick], 2)
         self.sick: Final = sick
         self.peer: Final = peer
         self.other: Final = self.rng.choice((peer, third))

@@ -12,6 +12,7 @@ import attrs
 from chaos._selftest.failure_matrix.case import Illness, Loss
 from chaos._selftest.failure_matrix.failures import ILLNESSES
 from chaos._selftest.failure_matrix.second_events import SECOND_EVENTS, SecondEvent
+from chaos._selftest.finite_queue.trial import QueueRole
 from chaos.errors import UnknownName
 
 FEW_NODES, MANY_NODES = 3, 5
@@ -27,6 +28,8 @@ OPTIONS: Final[dict[str, Any]] = {
     "resp": "0.0.0.0:6379",
 }
 """Only sizes differ from the defaults."""
+DISK_BYTES: Final = 8 << 20
+"""The size of each disk: what the manual asks for that memory, and room for quarantined files."""
 
 TWO_HAVE_LOST_WRITES: Final = (
     "the failed node has lost writes, and the dead one may have their last replica, so the keys "
@@ -46,6 +49,7 @@ class TableCell:
         nodes: how many nodes the cluster has at the start.
         has_disks: whether they have disks.
         eviction: their option `--eviction`.
+        role: what the sick node does for the queue of the load.
     """
 
     illness: Illness
@@ -54,6 +58,7 @@ class TableCell:
     nodes: int
     has_disks: bool
     eviction: str
+    role: QueueRole
 
     @property
     def name(self) -> str:
@@ -64,7 +69,7 @@ class TableCell:
     def cluster_text(self) -> str:
         """The cluster, in words."""
         disks = "disks" if self.has_disks else "no disks"
-        return f"{self.nodes} nodes, {disks}, eviction {self.eviction}"
+        return f"{self.nodes} nodes, {disks}, eviction {self.eviction}, role {self.role}"
 
     @property
     def limit(self) -> str:
@@ -106,7 +111,8 @@ def cell_of(illness: str, event: str, seed: int) -> TableCell:
     nodes, has_disks, eviction = CLUSTERS[(place + seed) % len(CLUSTERS)]
     nodes = MANY_NODES if column.needs_spare_node else nodes
     has_disks = has_disks or row.needs_disks or column.needs_disks
-    return TableCell(row, column, seed, nodes, has_disks, eviction)
+    role = list(QueueRole)[(place + seed) % len(QueueRole)]
+    return TableCell(row, column, seed, nodes, has_disks, eviction, role)
 
 
 def cells_named(name: str, seed: int) -> list[TableCell]:

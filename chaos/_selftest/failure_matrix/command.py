@@ -15,10 +15,17 @@ from loguru import logger
 from chaos._selftest.failure_matrix.cells import TableCell, cells_named
 from chaos._selftest.failure_matrix.failures import ILLNESSES
 from chaos._selftest.failure_matrix.play import run_cell
+from chaos._selftest.failure_matrix.queue_rows import (
+    QUEUE_ROWS,
+    QueueCell,
+    queue_cells_named,
+    run_queue_cell,
+)
 from chaos._selftest.failure_matrix.second_events import SECOND_EVENTS
+from chaos._selftest.finite_queue.trial import QueueRole
 from chaos.checkers.phrases import counted
 from chaos.errors import UnknownName
-from chaos.history.result import Verdict
+from chaos.history.result import Run, Verdict
 from chaos.runner.command import EXIT_CODES, SEED_DEFAULT, bad_paths, ending_at_once, show
 from chaos.runner.pool import Lost, Pool
 from chaos.runner.program import program
@@ -26,6 +33,8 @@ from cluster.cli.terminal.quoting import harmless
 
 CELL_CPU_S: Final = 600.0
 """Seconds of processor time after which a cell is ended."""
+
+type _Cell = TableCell | QueueCell
 
 
 @attrs.frozen
@@ -61,7 +70,7 @@ def _act(arguments: argparse.Namespace) -> int:
         _list()
         return 0
     try:
-        named = [cell for name in arguments.names for cell in cells_named(name, arguments.seed)]
+        named = [cell for name in arguments.names for cell in _named(name, arguments.seed)]
     except UnknownName as error:
         return _refuse(str(error))
     cells = list({cell.name: cell for cell in named}.values())  # a row and a column share a cell
@@ -77,6 +86,18 @@ def _act(arguments: argparse.Namespace) -> int:
     return _play_many(cells, arguments.jobs or os.cpu_count() or 1)
 
 
+def _named(name: str, seed: int) -> list[_Cell]:
+    queue_cells = queue_cells_named(name, seed)
+    others = cells_named(name, seed) if name == "all" or not queue_cells else []
+    return [*others, *queue_cells]
+
+
+def _run(cell: _Cell, trace_dir: Path | None = None, *, trace: bool = False) -> Run:
+    if isinstance(cell, QueueCell):
+        return run_queue_cell(cell, trace_dir=trace_dir, trace=trace)
+    return run_cell(cell, trace_dir=trace_dir, trace=trace)
+
+
 def _refuse(why: str) -> int:
     sys.stderr.write(f"chaos: {harmless(why)}\n")
     return Verdict.USAGE.exit_code
@@ -88,17 +109,22 @@ def _say(line: str) -> None:
 
 
 def _list() -> None:
-    width = max(map(len, ILLNESSES | SECOND_EVENTS))
-    for heading, table in (("failures", ILLNESSES), ("second events", SECOND_EVENTS)):
+    width = max(map(len, ILLNESSES | SECOND_EVENTS | QUEUE_ROWS))
+    queues = f"a queue under finite resources, with the columns {', '.join(QueueRole)}"
+    for heading, table in (
+        ("failures", ILLNESSES),
+        ("second events", SECOND_EVENTS),
+        (queues, QUEUE_ROWS),
+    ):
         _say(heading)
         for name, each in table.items():
             _say(f"  {name:{width}}  {each.text}")
 
 
-def _play_one(cell: TableCell, trace_dir: Path | None, report: Path | None) -> int:
+def _play_one(cell: _Cell, trace_dir: Path | None, report: Path | None) -> int:
     _say(cell.cluster_text)
     with ending_at_once():
-        run = run_cell(cell, trace_dir=trace_dir, trace=bool(trace_dir or report))
+        run = _run(cell, trace_dir, trace=bool(trace_dir or report))
     show(run, report)
     if report is not None:
         from chaos.report.page import write  # noqa: PLC0415 - only where there is a report to write
@@ -107,7 +133,7 @@ def _play_one(cell: TableCell, trace_dir: Path | None, report: Path | None) -> i
     return run.verdict.exit_code
 
 
-def _play_many(cells: Sequence[TableCell], jobs: int) -> int:
+def _play_many(cells: Sequence[_Cell], jobs: int) -> int:
     """Print a line for each cell, and return the exit code of the first one that has failed."""
     verdicts = Counter[Verdict]()
     width = max(len(cell.name) for cell in cells)
@@ -123,7 +149,7 @@ def _play_many(cells: Sequence[TableCell], jobs: int) -> int:
     return next((each.exit_code for each in verdicts if each is not Verdict.HELD), 0)
 
 
-def _outcomes(cells: Sequence[TableCell], jobs: int) -> Iterator[tuple[TableCell, _Outcome]]:
+def _outcomes(cells: Sequence[_Cell], jobs: int) -> Iterator[tuple[_Cell, _Outcome]]:
     by_task = {(cell.name, cell.seed): cell for cell in cells}
     tasks = iter(by_task)
     pool = Pool(_outcome_of, jobs=jobs, limit_s=lambda _: CELL_CPU_S)
@@ -135,8 +161,8 @@ def _outcomes(cells: Sequence[TableCell], jobs: int) -> Iterator[tuple[TableCell
 def _outcome_of(task: tuple[str, int]) -> _Outcome:
     """Play the cell with this name and seed, in a worker."""
     logger.remove()  # the logs of nodes are kept with their run
-    (cell,) = cells_named(*task)
-    run = run_cell(cell)
+    (cell,) = _named(*task)
+    run = _run(cell)
     first_text_by_property = {each.property: each.text for each in reversed(run.violations)}
     lines = [f"{name}: {text}" for name, text in reversed(first_text_by_property.items())]
     return _Outcome(run.verdict, (*lines, *run.error.splitlines()[:1]))

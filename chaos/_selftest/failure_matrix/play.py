@@ -18,10 +18,12 @@ import attrs
 
 from chaos._selftest.availability import sick_node
 from chaos._selftest.failure_matrix.case import RECOVERY_S, UPSET_S, Case
-from chaos._selftest.failure_matrix.cells import OPTIONS, TableCell
+from chaos._selftest.failure_matrix.cells import DISK_BYTES, OPTIONS, TableCell
 from chaos._selftest.failure_matrix.identities import write_identities
 from chaos._selftest.failure_matrix.load import ThinLoad, running_load
+from chaos._selftest.finite_queue.trial import node_with_role
 from chaos.checkers.phrases import counted, moment
+from chaos.clients.ordered import at_rest
 from chaos.history.result import Run
 from chaos.history.violation import LEVEL_MEMORY, WHOLE_AGAIN, Violation
 from chaos.runner.program import program
@@ -83,7 +85,12 @@ def run_cell(
     async def scenario(world: World) -> None:
         assert isinstance(world, SimulatedWorld), "only the simulation has the time for a cell"
         world.sample_s = LOOK_S
-        case = Case(world, cell.illness)
+        for node in world.cluster.disks:
+            world.limit_disk(node, DISK_BYTES)
+        async with world.ordered_client(UPSET_S) as client:  # the first command assigns the roles
+            await client.connect()
+            await at_rest.run_alone(client, "DBSIZE")
+        case = Case(world, cell.illness, await node_with_role(world, cell.role))
         await (play_cell(case, cell) if play is None else play(case))
 
     with tempfile.TemporaryDirectory(prefix="chaos-table-") as folder:

@@ -1,5 +1,7 @@
 """Episodes that strain disks, memory and links. `play` lists these and all others."""
 
+from contextlib import suppress
+from itertools import chain
 from typing import Final
 
 import trio
@@ -14,10 +16,12 @@ from chaos._selftest.finite_queue.trial import (
     QueueTrial,
 )
 from chaos.clients.redis.link import Command
+from cluster.errors import ClusterError
 
 BITMAPS: Final = 6
-HASHES: Final = 24
-FIELDS: Final = [f"{number:x}" for number in range(500)]
+BYTES_PER_HASH: Final = 500_000
+FIELDS: Final = [f"{number:x}" for number in range(2000)]
+"""Their expiries take about a third of `BYTES_PER_HASH`, a hash's part of the capacity."""
 
 
 async def _restart(trial: QueueTrial, sick: str) -> None:
@@ -53,11 +57,11 @@ async def _commit_much(trial: QueueTrial, _sick: str) -> None:
 
 async def _grow(trial: QueueTrial, _sick: str) -> None:
     """Send a full database short commands that add much."""
-    hashes = [f"hash-{number}" for number in range(HASHES)]
+    hashes = [f"hash-{number}" for number in range(trial.sizes.capacity_bytes // BYTES_PER_HASH)]
     pairs = [word for field in FIELDS for word in (field, "1")]
+    name, *expiry = trial.rng.choice((["HEXPIRE", "3600"], ["HGETEX", "EX", "3600"]))
     growths: list[list[Command]] = [
-        [["HEXPIRE", key, 3600, "FIELDS", len(FIELDS), *FIELDS] for key in hashes],
-        [["HGETEX", key, "EX", 3600, "FIELDS", len(FIELDS), *FIELDS] for key in hashes],
+        [[name, key, *expiry, "FIELDS", len(FIELDS), *FIELDS] for key in hashes],
         [["SETBIT", f"{key}-new", 8 * BULK_BYTES, 1] for key in hashes],
         [["COPY", key, f"{key}-new"] for key in hashes],
     ]
@@ -67,20 +71,27 @@ async def _grow(trial: QueueTrial, _sick: str) -> None:
         for key in hashes:
             await caller.send(CallKind.ADD, ["HSET", key, *pairs])
         await trial.set_backlog(trial.rng.choice((0.9, FULL)))
-        for command in trial.rng.choice(growths):
+        trial.rng.shuffle(growths)
+        for command in chain.from_iterable(growths):
             await caller.send(CallKind.ADD, command)
         await trio.sleep(1.0)
         await caller.send(CallKind.FREE, ["DEL", *hashes, *(f"{key}-new" for key in hashes)])
 
 
 async def _export(trial: QueueTrial, sick: str) -> None:
-    """Export slowly, while the rows that the export needs are replaced."""
-    async with (
-        trial.demanding("during an export"),
-        trial.churning(2, 0.2),
-        trial.client(sick) as caller,
-    ):
-        await caller.export(pause_s=trial.rng.choice((0.0, 4.0)))
+    """Export while the rows are replaced: once at full speed, and several times slowly."""
+
+    async def export_slowly() -> None:
+        with suppress(ClusterError):  # the node may lack the memory for so many old rows
+            await trial.export(sick, pause_s=4.0)
+
+    async with trial.demanding("during exports"), trial.churning(2, 0.2):
+        async with trial.client(sick) as caller:
+            await caller.export()
+        async with trio.open_nursery() as nursery:
+            for _ in range(3):
+                nursery.start_soon(export_slowly)
+                await trio.sleep(1.5)
 
 
 async def _copy_slowly(trial: QueueTrial, sick: str) -> None:
@@ -134,7 +145,12 @@ RESOURCE_EPISODES: Final = (
     QueueEpisode("crashes", "the node or all nodes crash repeatedly", _crash_repeatedly),
     QueueEpisode("large_commits", "each commit rewrites much of the database", _commit_much),
     QueueEpisode("growth", "short commands add much to a full database", _grow),
-    QueueEpisode("export", "the node exports the database while it changes", _export),
+    QueueEpisode(
+        "export",
+        "the node exports the database while it changes",
+        _export,
+        options={"client_memory_max_bytes": 4 << 20},
+    ),
     QueueEpisode("slow_copy", "the node returns over a slow link", _copy_slowly, needs_peers=True),
     QueueEpisode("one_disk_fills", "another program fills the node's disk", _fill_one_disk),
     QueueEpisode("all_disks_fill", "another program nearly fills all disks", _fill_all_disks),

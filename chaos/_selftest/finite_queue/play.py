@@ -16,7 +16,14 @@ from chaos._selftest.availability.full_disk import CallKind
 from chaos._selftest.finite_queue.episodes import RESOURCE_EPISODES
 from chaos._selftest.finite_queue.restarts import SAFE_RESTARTS
 from chaos._selftest.finite_queue.sizes import FULL, QueueSizes
-from chaos._selftest.finite_queue.trial import BULK, NOTICED_S, QueueEpisode, QueueRole, QueueTrial
+from chaos._selftest.finite_queue.trial import (
+    BULK,
+    NOTICED_S,
+    QueueEpisode,
+    QueueRole,
+    QueueTrial,
+    node_with_role,
+)
 from chaos.runner.scenario import Scenario
 from chaos.simulated.world import SimulatedWorld
 from chaos.world import World
@@ -79,10 +86,8 @@ async def _build_backlog(trial: QueueTrial) -> None:
 async def _play_episode(trial: QueueTrial, episode: QueueEpisode, role: QueueRole) -> None:
     world = trial.world
     await trial.set_backlog(trial.sizes.backlog_share)
-    roles = await trial.roles()
-    sick = trial.rng.choice([node for node in roles if roles[node] is role] or world.nodes)
-    text = f"{episode.text} ({sick}, {roles.get(sick, 'no owner')})"
-    number = world.event("phase", text, lasting=True)
+    sick = await node_with_role(world, role)
+    number = world.event("phase", f"{episode.text} ({sick})", lasting=True)
     await episode.play(trial, sick)
     world.event_over(number)
     for node in world.nodes:

@@ -20,7 +20,7 @@ from chaos.clients.ordered.keys import TASKS, Piece
 from chaos.clients.redis.client import PLAIN
 from chaos.clients.redis.link import Command
 from chaos.history.violation import FULL_DISK, LIVENESS
-from chaos.simulated.rows import is_owner, stored_log
+from chaos.simulated.rows import held_bytes, is_owner, stored_log
 from chaos.simulated.watch import memory_of
 from chaos.simulated.world import SimulatedWorld
 from cluster.core.reserved_keys import DATABASES
@@ -106,17 +106,16 @@ class QueueTrial:
     def look(self) -> list[NodeUsage]:
         """Return what each running node uses now."""
         cluster = self.world.cluster
-        logs = {node: stored_log(life, DATABASE) for node, life in cluster.lives.items()}
         return [
             NodeUsage(
                 at_s=self.world.now_s(),
                 node=node,
-                data_bytes=log.table.memory_bytes,
+                data_bytes=stored_log(life, DATABASE).table.memory_bytes,
                 file_bytes=cluster.disks[node].used_bytes,
                 record_bytes=memory_of(cluster, node).held_bytes,
-                held_bytes=log.table.memory_bytes + log.entries_bytes,
+                held_bytes=held_bytes(life, DATABASE),
             )
-            for node, log in logs.items()
+            for node, life in cluster.lives.items()
         ]
 
     async def sample(self) -> None:
@@ -141,6 +140,14 @@ class QueueTrial:
                 await trio.sleep(pause_s * caller.client.rng.uniform(0.5, 1.5))
                 await caller.push()
                 await caller.take()
+
+    async def export(self, node: str, pause_s: float = 0.0) -> None:
+        """Read all pages of an export, with a pause after the first; raises `ClusterError`."""
+        ask = partial(self.world.ask, node, "ordered_export", database=DATABASE)
+        page = await ask(export="", cursor="")
+        await trio.sleep(pause_s)
+        while page["cursor"] is not None:
+            page = await ask(export=page["export"], cursor=page["cursor"])
 
     async def set_backlog(self, share: float) -> None:
         """Resize `BULK` until this part of the capacity is in use, or pushes are refused."""
@@ -245,6 +252,12 @@ async def roles_in(world: SimulatedWorld) -> dict[str, QueueRole]:
     return {}
 
 
+async def node_with_role(world: SimulatedWorld, role: QueueRole) -> str:
+    """Return an owner with this role, or any node if none has it."""
+    roles = await roles_in(world)
+    return next((node for node in roles if roles[node] is role), world.nodes[0])
+
+
 @attrs.frozen
 class QueueCaller:
     """A client whose calls are added to `QueueTrial.calls`. Each returns whether it succeeded."""
@@ -275,17 +288,10 @@ class QueueCaller:
         """Pop all tasks."""
         return await self._call(CallKind.FREE, "RPOP", partial(at_rest.empty_queues, self.client))
 
-    async def export(self, pause_s: float = 0.0) -> bool:
-        """Export the database, with a pause after the first page."""
-
-        async def read_pages() -> None:
-            ask = partial(self.trial.world.ask, self.client.link.node, "ordered_export")
-            page = await ask(database=DATABASE, export="", cursor="")
-            await trio.sleep(pause_s)
-            while page["cursor"] is not None:
-                page = await ask(database=DATABASE, export=page["export"], cursor=page["cursor"])
-
-        return await self._call(CallKind.READ, "an export", read_pages)
+    async def export(self) -> bool:
+        """Export the database."""
+        link = self.client.link
+        return await self._call(CallKind.READ, "an export", lambda: self.trial.export(link.node))
 
     async def _call(self, kind: CallKind, name: str, act: Callable[[], Awaitable[object]]) -> bool:
         world = self.trial.world
