@@ -53,7 +53,7 @@ class OutgoingCopy:
     def begin_stage(self, image: Image, entries: Iterable[LogEntry], bytes_max: float) -> None:
         """Continue with an image, which this changes, and the entries after `position`."""
         image.table.delete_range(b"", self._next_key)
-        leaves, has_all = image.table.packed_leaves(), image.table.size_bytes <= bytes_max
+        leaves, has_all = image.table.take_leaves(), image.table.size_bytes <= bytes_max
         if not has_all:  # the other leaves must not stay in memory
             leaves = iter([*_first(leaves, bytes_max)])
         chunks = [x for each in entries if each.position <= image.position for x in each.chunks]

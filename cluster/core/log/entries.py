@@ -60,7 +60,7 @@ class Image:
     Attributes:
         origin: the term in which the database was created. Logs of different origins are unrelated.
         position: of the last entry that `table` includes. It may also include a part of the next.
-        table: nobody changes it.
+        table: a copy, which belongs to the receiver of the image.
         entries: all later ones.
     """
 

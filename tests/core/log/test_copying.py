@@ -91,7 +91,7 @@ def test_an_owner_of_the_last_release_gets_one_image_without_changes(monkeypatch
     world = led_by_n1()
     world.fill()
 
-    def old_status(*fields, takes_changes):
+    def old_status(*fields, **_later_fields):
         return LogStatus(*fields)
 
     monkeypatch.setattr("cluster.core.log.replica.LogStatus", old_status)

@@ -72,3 +72,14 @@ def test_a_deleted_range_leaves_the_other_rows(monkeypatch, seed):
     table.change(rows)
     table.delete_range(start, stop)
     check_table(table, {key: each for key, each in rows.items() if not start <= key < stop})
+
+
+def test_taking_the_leaves_of_a_copy_leaves_none_in_it():
+    table = RowTable()
+    table.change({b"%04d" % number: bytes(1000) for number in range(1000)})
+    expected = [*table.copy().packed_leaves()]
+    leaves = (copy := table.copy()).take_leaves()
+    first = next(leaves)
+    table.become(RowTable())
+    assert [first, *leaves] == expected
+    assert (copy.row_count, [*copy.packed_leaves()]) == (0, [])

@@ -57,7 +57,7 @@ class Owner:
     def __init__(self, series, rng, limits=SMALL_LIMITS):
         self.series, self.log, self.rng, self.limits = series, series.log, rng, limits
         self.states = [state_of(self.log)]
-        self.term = self.log.last.term
+        self.term, self.queued_elsewhere = self.log.last.term, 0
         self.reported, self.lines, self.registry = None, [], Registry()
 
     @asynccontextmanager
@@ -77,7 +77,15 @@ class Owner:
                 log=lambda *line: self.lines.append(line),
                 environment=SimpleNamespace(wall_ms=lambda: int(1000 * trio.current_time()) + 1),
             )
-            self.writer = LogWriter(ctx, node, "c", self.series, self._on_report, self.limits)
+            self.writer = LogWriter(
+                ctx,
+                node,
+                "c",
+                self.series,
+                self._on_report,
+                self.limits,
+                lambda: self.queued_elsewhere + self.writer.queued_bytes,
+            )
             self._give_image()
             yield self
             nursery.cancel_scope.cancel()

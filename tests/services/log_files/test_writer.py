@@ -173,6 +173,18 @@ async def test_a_hung_disk_has_a_bounded_queue_and_then_saves_an_image():
         assert await restarted(disk) == state_of(owner.log)
 
 
+@pytest.mark.parametrize(("elsewhere_bytes", "is_kept"), [(0, True), (90_000, False)])
+@virtual()
+async def test_the_logs_of_a_node_share_the_memory_for_a_slow_disk(elsewhere_bytes, is_kept):
+    async with owner_on(MemoryFiles(latency_s=0.1), WriterLimits(queued_bytes=100_000)) as owner:
+        owner.queued_elsewhere = elsewhere_bytes
+        for _ in range(20):
+            owner.commit([row(b"key", 2500)])
+        assert (owner.writer.queued_bytes > 50_000) is is_kept
+        await trio.sleep(5)
+        assert owner.reported == owner.log.last
+
+
 @virtual()
 async def test_a_large_copy_is_saved_although_commits_arrive_in_bursts():
     limits = WriterLimits(portion_bytes=200, queued_bytes=6000)
