@@ -308,4 +308,5 @@ class QueueCaller:
             error = str(failure)
         call = QueueCall(kind, name, client.link.node, begin_s, world.now_s(), error)
         self.trial.calls.append(call)
+        self.trial.usage.extend(self.trial.look())  # a backlog may come and go between samples
         return not error
