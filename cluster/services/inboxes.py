@@ -39,7 +39,7 @@ from cluster.services.messages.front_door import (
 )
 from cluster.services.messages.hint_queue import GetHints, HintsHeld, WaitDrained
 from cluster.services.messages.history import GetHistory
-from cluster.services.messages.journal import GetJournal, SeriesChanged
+from cluster.services.messages.journal import GetJournal, LogsUnsaved, SeriesChanged
 from cluster.services.messages.link import (
     GetIntroduction,
     LinkDown,
@@ -284,7 +284,9 @@ ToPeers: TypeAlias = (
     | GetUnreachable
 )
 
-ToJournal: TypeAlias = ChangesToSave | SeriesChanged | GetJournal | Republish[ChangesSaved]
+ToJournal: TypeAlias = (
+    ChangesToSave | SeriesChanged | LogsUnsaved | GetJournal | Republish[ChangesSaved]
+)
 
 ToFrontDoor: TypeAlias = (
     PeerNews

@@ -60,3 +60,21 @@ tests:
               description: Writes may be lost if they were made at any time up to 1970-01-01 10:00:00 +0000 UTC
       - {<<: *any_age, eval_time: 33h}
       - {alertname: HyperCacheDataLoss, eval_time: 34h}
+
+  # A database has lost its rows. The loss is acknowledged at once, and the database is flushed after two days.
+  - interval: 1h
+    input_series:
+      - series: 'hypercache_dist_possible_data_loss_until_timestamp_seconds{job="hypercache", instance="n1:8946"}'
+        values: 0x60
+      - series: 'hypercache_dist_ordered_damaged{job="hypercache", instance="n1:8946"}'
+        values: 1x47 0x12
+    alert_rule_test:
+      - alertname: HyperCacheDataLoss
+        eval_time: 47h
+        exp_alerts:
+          - exp_labels: {severity: critical, job: hypercache, instance: "n1:8946", commands: refused}
+            exp_annotations:
+              summary: Writes may be lost, because too many nodes that hold a key restarted at once
+              description: An ordered database has lost its rows, and refuses commands until FLUSHDB
+              runbook: docs/alerts/HyperCacheDataLoss.md
+      - {alertname: HyperCacheDataLoss, eval_time: 48h}

@@ -69,10 +69,10 @@ FAULTS = {
     "HyperCacheKeysUnavailable": ({"partitions_without_quorum": "341"}, 3, CLUSTER),
     "HyperCacheRequestsFail": (
         {'quorum_failures_total{op="get",level="QUORUM"}': "0+500"},
-        10,
+        5,
         CLUSTER,
     ),
-    "HyperCacheOverloaded": ({'requests_shed_total{port="redis"}': "0+600"}, 7, ONE_NODE),
+    "HyperCacheOverloaded": ({'requests_shed_total{port="redis"}': "0+600"}, 5, ONE_NODE),
     "HyperCacheDataLoss": (
         {
             "possible_data_loss_total": "12",
@@ -82,12 +82,12 @@ FAULTS = {
         1,
         ONE_NODE,
     ),
-    "HyperCacheWritesRefused": ({"full_refusals_total": "0+60"}, 10, CLUSTER),
+    "HyperCacheWritesRefused": ({"full_refusals_total": "0+60"}, 5, CLUSTER),
     "HyperCacheNodeDown": ({"up": "0"}, 5, ONE_NODE),
     "HyperCacheNodeGone": ({"ring_members": "4"}, 3, CLUSTER),
     "HyperCacheClusterGone": (NO_TARGETS, 8, CLUSTER),
     "HyperCacheRingConflict": ({"ring_conflicts_total": "0+2"}, 3, ONE_NODE),
-    "HyperCacheDiskBehind": ({"journal_behind_seconds": "40+60"}, 3, ONE_NODE),
+    "HyperCacheDiskBehind": ({"journal_behind_seconds": "40+60"}, 4, ONE_NODE),
     "HyperCacheDatabaseHalted": (
         {'ordered_halted{database="16"}': "1"},
         1,
@@ -99,7 +99,7 @@ FAULTS = {
         ONE_NODE | {"database": "16", "owner": "n2"},
     ),
     "HyperCacheNoRing": ({"ring_epoch": "0"}, 7, ONE_NODE),
-    "HyperCacheCopiesStuck": ({"partitions_warming": "300"}, 15, ONE_NODE),
+    "HyperCacheCopiesStuck": ({"partitions_warming": "300"}, 5, ONE_NODE),
     "HyperCacheLinkDown": ({'members{state="unreachable"}': "1"}, 7, ONE_NODE),
     "HyperCacheActorUnhealthy": (
         {

@@ -9,6 +9,7 @@ interrupts the deletion, the remaining old segments are harmless, because the ne
 rewritten partition as dropped. Any other order could leave a gap, which replay treats as damage.
 """
 
+from math import inf
 from typing import Final, Protocol
 
 import attrs
@@ -120,6 +121,7 @@ class Upkeep:
         has_void_journal: whether the journal from before the node became void is in quarantine.
         saved: the last report.
         others: the other series on the disk, by database.
+        others_unsaved_since: the time of their oldest unsaved change; `inf` while they keep up.
     """
 
     sizes: dict[int, int]
@@ -136,6 +138,7 @@ class Upkeep:
     has_void_journal: bool = False
     saved: ChangesSaved = attrs.field(factory=ChangesSaved)
     others: dict[int, OtherSeries] = attrs.field(factory=dict)
+    others_unsaved_since: float = inf
 
     @property
     def bytes(self) -> int:

@@ -153,6 +153,8 @@ class LogSender:
             follower.way = way
         if request:
             follower.delay_s = min(self._timers.now - request.sent_at, DELAY_MAX_S)
+            if status.last == request.last:  # under load, a distant owner never has the latest one
+                follower.current_at = max(follower.current_at, request.sent_at)
         if before and (before.received != status.received and status.received[1]):
             self._extend(0)
         if follower.node in self.urgent:
@@ -258,7 +260,7 @@ class LogSender:
                 self._begin_image(follower, copy, in_stages=status.takes_changes)
                 return
             is_large = True
-        follower.request = SentRequest(now, is_large)
+        follower.request = SentRequest(now, is_large, log.last)
         self._plan(follower, now + LAG_S + 2 * follower.delay_s)
 
     def _send_append(

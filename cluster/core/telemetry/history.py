@@ -55,6 +55,8 @@ class Sample:
         waits: request queueing time.
         syncs: journal sync latency.
         failed_accepts: how often the system failed to accept a connection, on any port.
+        disk_behind_s: age of the oldest unsaved change at the end of the sample.
+        disk_failures: how often the disk has failed.
     """
 
     number: int
@@ -78,6 +80,8 @@ class Sample:
     waits: Buckets = ()
     syncs: Buckets = ()
     failed_accepts: int = 0
+    disk_behind_s: int = 0
+    disk_failures: int = 0
 
     def asked(self, replicas: int) -> float:
         """Return the number of client requests, given the replication factor.
@@ -130,6 +134,7 @@ class _Totals:
     waits: Sequence[int]
     syncs: Sequence[int]
     failed_accepts: int
+    disk_failures: int
 
     @classmethod
     def read(cls, registry: Registry) -> "_Totals":
@@ -161,6 +166,7 @@ class _Totals:
             failed_accepts=total_of(registry, "connections_failed_total", "accept")
             + total_of(registry, "resp_connections_total", "not_accepted")
             + total_of(registry, "http_connections_total", "not_accepted"),
+            disk_failures=total_of(registry, "journal_failures_total"),
         )
 
 
@@ -212,6 +218,8 @@ class SampleHistory:
                 waits=_buckets(_growth(before.waits, after.waits)),
                 syncs=_buckets(_growth(before.syncs, after.syncs)),
                 failed_accepts=after.failed_accepts - before.failed_accepts,
+                disk_behind_s=total_of(self._registry, "journal_behind_seconds"),
+                disk_failures=after.disk_failures - before.disk_failures,
             )
         )
         self._taken_at = now
@@ -262,6 +270,8 @@ def _sum_of(samples: Sequence[Sample]) -> Sample:
         waits=_merged(each.waits for each in samples),
         syncs=_merged(each.syncs for each in samples),
         failed_accepts=sum(each.failed_accepts for each in samples),
+        disk_behind_s=max(each.disk_behind_s for each in samples),
+        disk_failures=sum(each.disk_failures for each in samples),
     )
 
 

@@ -9,7 +9,9 @@ from cluster.core.journal.disk_errors import DAMAGE_RUNBOOK
 from cluster.core.reserved_keys import DATABASES
 from cluster.core.ring.plan import lone_founder_advice
 from cluster.core.ring.waiting import void_text
+from cluster.core.telemetry.history import STEP_S
 from cluster.management.diagnosis.advice import (
+    for_failing_disks,
     for_late_disks,
     for_replacing,
     for_too_small,
@@ -28,7 +30,7 @@ from cluster.management.diagnosis.findings import (
 )
 from cluster.management.diagnosis.node_answers import DAY_S, NodeAnswers, age_text
 from cluster.management.diagnosis.ordered_checks import check_ordered
-from cluster.management.diagnosis.situation import Situation
+from cluster.management.diagnosis.situation import BEHIND_S, Situation
 from cluster.parsing.values import size_text
 
 LOSS_TOLD_S: Final = DAY_S
@@ -48,6 +50,8 @@ EXPIRY_WRONG_S: Final = 2 * DAY_S
 """Time before it expires at which it counts as wrong: afterwards, others refuse the node."""
 GONE_SHARE_MAX: Final = 0.1
 """Share of `--memory-max` above which tombstones and markers are named as a cause."""
+RECENT_S: Final = 120
+"""How long a disk that has had trouble for over half this time is still reported."""
 
 
 def check_data(situation: Situation) -> Iterator[Finding]:
@@ -271,6 +275,10 @@ def _disks(situation: Situation) -> Finding:
     if late:
         headlines.append(nodes_that(late, "is not saving to disk", "are not saving to disk"))
         advice.append(for_late_disks(situation, late))
+    if unreliable := [x.id for x in nodes if x.id not in late and _has_unreliable_disk(x)]:
+        seen += [f"{x} saves now, but has often failed to in the last minutes" for x in unreliable]
+        headlines.append(nodes_that(unreliable, "has an unreliable disk", "have unreliable disks"))
+        advice.append(for_failing_disks(situation, unreliable))
     if slow := situation.slow_disks:
         seen += [f"{text} on {node}" for node, text in slow.items()]
         headlines.append(nodes_that(slow, "has a slow disk", "have slow disks"))
@@ -297,7 +305,17 @@ def _disks(situation: Situation) -> Finding:
         headline=next(iter(headlines), ""),
         passed="Disks are up to date",
         is_warning=not late,
-    ).about([*late, *slow, *damaged, *without])
+    ).about([*late, *unreliable, *slow, *damaged, *without])
+
+
+def _has_unreliable_disk(node: NodeAnswers) -> bool:
+    """Whether its disk has failed or hung for some time, even if it worked in between."""
+    ages_s = [
+        STEP_S * (node.samples[-1].number - each.number)
+        for each in node.samples
+        if each.disk_failures or each.disk_behind_s > BEHIND_S
+    ]
+    return bool(ages_s) and ages_s[-1] < RECENT_S and ages_s[0] - ages_s[-1] > RECENT_S / 2
 
 
 def _quarantined(situation: Situation) -> Finding:

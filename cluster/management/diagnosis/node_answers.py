@@ -58,6 +58,7 @@ METRICS: Final = (
     "resp_refused_total",
     "resp_refused_timestamp_seconds",
     "ordered_difference_timestamp_seconds",
+    "ordered_lag_seconds",
     "ordered_led",
     "ordered_loss_timestamp_seconds",
     "ordered_refused_full_total",

@@ -14,6 +14,8 @@ from cluster.parsing.values import size_text
 
 LAG_S_MAX: Final = 5.0
 """An owner that has lacked commits for this long is reported."""
+STUCK_S: Final = 120.0
+"""From this lag on, it counts as wrong, and no longer as a warning."""
 
 
 class _Problem(NamedTuple):
@@ -200,12 +202,19 @@ def _of_owners(situation: Situation) -> Iterator[_Problem]:
             )
         for owner in log["owner_states"]:
             lag_s = next((x["seconds"] for x in log["lags"] if x["node"] == owner["node"]), 0)
-            if owner["node"] in nodes and lag_s >= LAG_S_MAX:
+            if (name := owner["node"]) not in nodes:
+                continue
+            if name != log["leader"]:  # each new leader begins to count at 0
+                lag_s = max(
+                    lag_s, nodes[name].metric("ordered_lag_seconds", database=f"{database}")
+                )
+            if lag_s >= LAG_S_MAX:
+                lack = "lacked commits" if log["leader"] else "had no leader"
                 yield _Problem(
-                    f"Node {owner['node']} is behind in an ordered database",
-                    f"{owner['node']} has lacked commits of database {label} for "
-                    f"{age_text(lag_s)} ({owner['text']})",
+                    f"Node {name} is behind in an ordered database",
+                    f"{name} has {lack} of database {label} for {age_text(lag_s)} "
+                    f"({owner['text']})",
                     f"do not stop its other owners; if this persists, check the load, memory and "
-                    f"disk of {owner['node']}, and its link to {log['leader']}",
-                    is_warning=True,
+                    f"disk of {name}, and its link to {log['leader'] or 'them'}",
+                    is_warning=lag_s < STUCK_S or situation.is_broken,
                 )

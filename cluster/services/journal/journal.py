@@ -52,7 +52,7 @@ from cluster.services.journal.contents import packed, packed_head
 from cluster.services.journal.files import VOID, JournalFiles, old_ending
 from cluster.services.journal.loading import rewrite_tail
 from cluster.services.journal.steps import StepRunner, Steps
-from cluster.services.messages.journal import GetJournal, JournalStatus, SeriesChanged
+from cluster.services.messages.journal import GetJournal, JournalStatus, LogsUnsaved, SeriesChanged
 from cluster.services.messages.republish import Republish
 from cluster.services.node_context import NodeContext
 from cluster.services.vocabulary import Decision
@@ -177,7 +177,7 @@ class Journal(Behaviour[ToJournal]):
         registry = node.registry
         registry.gauge(
             "hypercache_dist_journal_behind_seconds",
-            "Age of the oldest change that may not be on the disk.",
+            "Age of the oldest change that may not be on the disk, in the journal or a log.",
         ).follow(self._behind_s)
         registry.gauge(
             "hypercache_dist_journal_bytes",
@@ -194,7 +194,8 @@ class Journal(Behaviour[ToJournal]):
         self._counters: Final = DiskCounters(registry)
 
     def _behind_s(self) -> float:
-        return max(0.0, self._node.environment.now() - self._upkeep.saved.at)
+        since = min(self._upkeep.saved.at, self._upkeep.others_unsaved_since)
+        return max(0.0, self._node.environment.now() - since)
 
     async def started(self, ctx: _Context) -> None:
         """Begin a segment, which records that this boot has begun, and begin to flush."""
@@ -225,6 +226,8 @@ class Journal(Behaviour[ToJournal]):
                     self._runner.resume(message)
             case SeriesChanged():
                 self._upkeep.note_other(message.database, message.state)
+            case LogsUnsaved():
+                upkeep.others_unsaved_since = message.since
             case GetJournal():
                 ctx.answer(message, self._status())
             case Republish():

@@ -36,3 +36,10 @@ class SeriesChanged:
 
     database: int
     state: OtherSeries
+
+
+@attrs.frozen
+class LogsUnsaved:
+    """Tells `journal` since when a log has had unsaved changes; `inf`: all logs keep up."""
+
+    since: float

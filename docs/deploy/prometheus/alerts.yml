@@ -17,28 +17,31 @@ groups:
 
       - alert: HyperCacheRequestsFail
         expr: |
-          sum by (job) (rate(hypercache_dist_quorum_failures_total{op!="ordered"}[5m]))
-            > 0.01 * sum by (job) (rate(hypercache_dist_operations_total[5m]))
-          or sum by (job) (rate(hypercache_dist_quorum_failures_total{op="ordered"}[5m]))
-            > 0.01 * sum by (job) (rate(hypercache_dist_ordered_transactions_total[5m]))
+          count by (job) (
+            sum by (job, instance) (rate(hypercache_dist_quorum_failures_total{op!="ordered"}[5m]))
+              > 0.01 * sum by (job, instance) (rate(hypercache_dist_operations_total[5m]))
+            or sum by (job, instance) (rate(hypercache_dist_quorum_failures_total{op="ordered"}[5m]))
+              > 0.01 * sum by (job, instance) (rate(hypercache_dist_ordered_transactions_total[5m])))
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: More than 1 % of the requests end as Unavailable or Timeout
+          summary: More than 1 % of the requests to a node end as Unavailable or Timeout
           runbook: docs/alerts/HyperCacheRequestsFail.md
 
       - alert: HyperCacheOverloaded
-        # A burst that is over within three minutes raises no alert.
-        expr: sum by (job, instance) (rate(hypercache_dist_requests_shed_total[2m])) > 0
-        for: 5m
+        # A burst that is over within two minutes raises no alert.
+        expr: |
+          sum by (job, instance) (rate(hypercache_dist_requests_shed_total[2m])) > 0
+          or sum by (job, instance) (rate(hypercache_dist_ordered_refused_backlog_total[2m])) > 0
+        for: 4m
         labels: {severity: critical}
         annotations:
           summary: A node refuses requests, because it gets more than it can serve
           runbook: docs/alerts/HyperCacheOverloaded.md
 
       - alert: HyperCacheDataLoss
-        # For a day after each loss, or until `hypercache acknowledge-loss`. The second half is for
-        # nodes of earlier releases, which have only the counter.
+        # For a day after each loss, or until `hypercache acknowledge-loss`. The second part is for
+        # nodes of earlier releases, which have only the counter. The third lasts until `FLUSHDB`.
         expr: |
           (hypercache_dist_possible_data_loss_until_timestamp_seconds > 0
             unless hypercache_dist_possible_data_loss_until_timestamp_seconds
@@ -47,10 +50,14 @@ groups:
             unless hypercache_dist_possible_data_loss_total
               == hypercache_dist_possible_data_loss_total offset 1d
             unless hypercache_dist_possible_data_loss_until_timestamp_seconds)
+          or label_replace(hypercache_dist_ordered_damaged > 0, "commands", "refused", "", "")
         labels: {severity: critical}
         annotations:
           summary: Writes may be lost, because too many nodes that hold a key restarted at once
           description: >-
+            {{ if $labels.commands -}}
+            An ordered database has lost its rows, and refuses commands until FLUSHDB
+            {{- else -}}
             {{ with printf "hypercache_dist_possible_data_loss_from_timestamp_seconds{job=%q,instance=%q}"
             $labels.job $labels.instance | query -}}
             Writes may be lost if they were made
@@ -58,17 +65,17 @@ groups:
             {{ humanizeTimestamp $value }}
             {{- else -}}
             Writes may be lost if they were made before this node started
-            {{- end }}
+            {{- end }}{{ end }}
           runbook: docs/alerts/HyperCacheDataLoss.md
 
       - alert: HyperCacheWritesRefused
         expr: |
-          sum by (job) (rate(hypercache_dist_full_refusals_total[5m])) > 0
-          or sum by (job) (rate(hypercache_dist_ordered_refused_full_total[5m])) > 0
-        for: 5m
+          sum by (job) (rate(hypercache_dist_full_refusals_total[4m])) > 0
+          or sum by (job) (rate(hypercache_dist_ordered_refused_full_total[4m])) > 0
+        for: 4m
         labels: {severity: critical}
         annotations:
-          summary: Nodes refuse writes, because their memory is full
+          summary: Nodes refuse writes, because their memory or disk is full
           runbook: docs/alerts/HyperCacheWritesRefused.md
 
       - alert: HyperCacheNodeDown
@@ -112,8 +119,11 @@ groups:
           runbook: docs/alerts/HyperCacheRingConflict.md
 
       - alert: HyperCacheDiskBehind
-        expr: hypercache_dist_journal_behind_seconds > 30
-        for: 1m
+        # The ranges bridge the pauses of a disk that fails again and again.
+        expr: |
+          max_over_time(hypercache_dist_journal_behind_seconds[2m]) > 30
+          or increase(hypercache_dist_journal_failures_total[2m]) > 0
+        for: 3m
         labels: {severity: critical}
         annotations:
           summary: A node with --data-dir does not save its changes
@@ -149,12 +159,13 @@ groups:
         # Nodes without a ring count all partitions as missing, and have their own alert.
         expr: |
           hypercache_dist_partitions_warming + hypercache_dist_partitions_unsynced > 0
-            and rate(hypercache_dist_transfer_pages_total[10m]) == 0
+            and rate(hypercache_dist_transfer_pages_total[2m]) == 0
             and hypercache_dist_ring_epoch > 0
-        for: 10m
+          or max by (job, database) (hypercache_dist_ordered_lag_seconds) > 120
+        for: 2m
         labels: {severity: warning}
         annotations:
-          summary: A node lacks replicas of its keys, and receives none
+          summary: A node lacks replicas or commits, and does not catch up
           runbook: docs/alerts/HyperCacheCopiesStuck.md
 
       - alert: HyperCacheLinkDown

@@ -13,6 +13,7 @@ from cluster.management.diagnosis.data_checks import check_data
 from cluster.management.diagnosis.situation import Situation
 from tests.cli.commands.test_doctor import NODES, survey
 from tests.cli.commands.test_survey import RING, status, three_nodes
+from tests.core.telemetry.test_history import sample
 
 DAY_S = 24 * 3600
 MIB = 1 << 20
@@ -152,6 +153,16 @@ def test_records_that_were_set_aside():
     [(word, seen, advice)] = found(on_disks("n2", disk=DISK | {"set_aside_bytes": 3 * MIB}))
     assert (word, seen.endswith("in .old or .damaged files on n2 (3.0 MiB)")) == ("LOOK", True)
     assert "hypercache restore DIR" in advice
+
+
+@pytest.mark.parametrize("trouble", [{"disk_failures": 1}, {"disk_behind_s": 40}])
+@pytest.mark.parametrize(
+    ("numbers", "words"), [((90, 100, 110), ["LOOK"]), ((105, 110), []), ((10, 50, 90), [])]
+)
+def test_a_disk_that_works_now_is_reported_after_repeated_trouble(trouble, numbers, words):
+    samples = [sample(each, **(trouble if each in numbers else {})) for each in range(120)]
+    problems = found(attrs.evolve(on_disks("n2"), samples={"n2": samples}))
+    assert [word for word, seen, _ in problems if seen.startswith("n2 saves now")] == words
 
 
 def test_disks():
