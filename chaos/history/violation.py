@@ -95,6 +95,8 @@ SAFE_TO_RESTART: Final = "safe to restart"
 """The others go on without a node that says it is safe to restart."""
 NOTHING_SILENT: Final = "nothing silent"
 """`doctor` and the supplied alerts report lasting failures, and nothing in a healthy cluster."""
+CACHES_GIVE_WAY: Final = "caches give way"
+"""Only declared databases lose keys, each key whole, and all of them before anything is refused."""
 LIVENESS: Final = "liveness"
 NO_CRASH: Final = "no crash"
 
@@ -148,6 +150,7 @@ PROPERTIES: Final = (
     CATCHING_UP,
     SAFE_TO_RESTART,
     NOTHING_SILENT,
+    CACHES_GIVE_WAY,
     LIVENESS,
     NO_CRASH,
 )

@@ -13,6 +13,7 @@ import trio
 
 from chaos._selftest.availability import allowances
 from chaos._selftest.availability.full_disk import CallKind
+from chaos._selftest.finite_queue.cache import CACHE_BESIDE_QUEUE
 from chaos._selftest.finite_queue.episodes import RESOURCE_EPISODES
 from chaos._selftest.finite_queue.restarts import SAFE_RESTARTS
 from chaos._selftest.finite_queue.sizes import FULL, QueueSizes
@@ -31,6 +32,7 @@ from chaos.world import World
 _EPISODES: Final[tuple[QueueEpisode, ...]] = (
     *RESOURCE_EPISODES,
     SAFE_RESTARTS,
+    CACHE_BESIDE_QUEUE,
 )  # fmt: skip
 EPISODES: Final = {each.name: each for each in _EPISODES}
 

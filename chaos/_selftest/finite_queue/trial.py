@@ -28,6 +28,8 @@ from cluster.environment import random_stream
 from cluster.errors import ClusterError
 
 DATABASE: Final = DATABASES[0]
+CACHE: Final = DATABASES[1]
+_USED: Final = DATABASE, CACHE
 QUEUE: Final = f"{TASKS}-1"
 BULK: Final = "bulk"
 """A list of large elements that no checker follows. It makes up the rest of the backlog."""
@@ -110,10 +112,10 @@ class QueueTrial:
             NodeUsage(
                 at_s=self.world.now_s(),
                 node=node,
-                data_bytes=stored_log(life, DATABASE).table.memory_bytes,
+                data_bytes=sum(stored_log(life, each).table.memory_bytes for each in _USED),
                 file_bytes=cluster.disks[node].used_bytes,
                 record_bytes=memory_of(cluster, node).held_bytes,
-                held_bytes=held_bytes(life, DATABASE),
+                held_bytes=sum(held_bytes(life, each) for each in _USED),
             )
             for node, life in cluster.lives.items()
         ]
