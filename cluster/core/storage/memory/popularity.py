@@ -140,7 +140,7 @@ class Popularity:
         """
         noted, self.noted = self.noted, []
         self._offset = (self._offset + 1) % SAMPLED
-        self._count(noted[self._offset :: SAMPLED])
+        self.count(noted[self._offset :: SAMPLED])
 
     def of(self, key: bytes) -> int:
         """Return a key's relative popularity, from 0 to 255."""
@@ -174,7 +174,8 @@ class Popularity:
             for row, at in ((self._first, hashed), (self._second, hashed >> _ROW_SHIFT)):
                 row[at & mask] = max(row[at & mask], count)
 
-    def _count(self, keys: Sequence[bytes]) -> None:
+    def count(self, keys: Sequence[bytes]) -> None:
+        """Count one use of each key now, without sampling."""
         mask, row_1, row_2 = self._mask, self._first, self._second
         for hashed in map(hash_of, keys):
             at_1, at_2 = hashed & mask, (hashed >> _ROW_SHIFT) & mask

@@ -14,9 +14,8 @@ from typing import Final
 from cluster.core.log.replica import LogReplica
 from cluster.core.log.replication import Replication
 from cluster.redis.core.ordered.caches.shares import CacheShares
-from cluster.redis.core.ordered.caches.victims import CacheRows, can_shrink
+from cluster.redis.core.ordered.caches.victims import CacheRows, can_shrink, has_garbage, key_count
 from cluster.redis.core.ordered.commands.database import Database
-from cluster.redis.core.ordered.commands.keys import COLLECTION_LETTERS
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 
 STEP_ROWS: Final = 2_000
@@ -76,16 +75,16 @@ class CacheEviction:
             database: a view of the rows.
             clean: deletes some expired keys and garbage, and returns whether more are left.
         """
-        goal_bytes = self._bytes_max()
+        table, goal_bytes = self._table, self._bytes_max()
         goal_bytes -= min(goal_bytes // AHEAD_SHARE, AHEAD_BYTES_MAX)
-        if clean() or self._table.memory_bytes <= goal_bytes:
-            return
-        for row in self._rows.victims():
-            self._host.counts.evicted += database.evict(row)
-            # Until its garbage is gone, a large collection would cause further evictions.
-            if row[:1] in COLLECTION_LETTERS and clean():
-                return
-            if self._table.memory_bytes <= goal_bytes or self._rows.mark() >= STEP_ROWS:
+        while (size_bytes := table.memory_bytes) > goal_bytes and self._rows.mark() < STEP_ROWS:
+            if has_garbage(table):  # or a large collection would cause further evictions
+                if clean():
+                    return
+            elif keys := key_count(table):
+                victims = self._rows.victims(1 + keys * (size_bytes - goal_bytes) // size_bytes)
+                self._host.counts.evicted += len(database.evict(victims))
+            else:
                 return
 
     def end_commit(self) -> None:

@@ -4,7 +4,7 @@ The rows of keys are sorted by digest, so neighbours are a random sample. Each s
 where the last one has ended. The counts are only in the leader's memory, so reads need no commit.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from cluster.core.log.changes import UncommittedChanges
@@ -15,10 +15,13 @@ from cluster.redis.core.ordered.commands import layout
 from cluster.redis.core.ordered.commands.layout import KEY
 from cluster.redis.core.ordered.rows import Rows
 
-SAMPLE_KEYS: Final = 128
+VICTIMS_MAX: Final = 64
 KEYS_PER_VICTIM: Final = 8
-COUNTERS_PER_KEY: Final = 2
+SAMPLE_KEYS_MIN: Final = 32
+COUNTERS_PER_KEY: Final = 4
 """Keys that are not in the cache are counted, too."""
+AGEING_KEYS: Final = 2
+"""Every use is counted here, so the counts age as in a cache with so many times the keys."""
 
 _END: Final = layout.after(KEY)
 
@@ -31,7 +34,7 @@ class CacheRows(Rows):
         self._popularity: Final = Popularity(COUNTERS_MIN)
         self._used: Final[list[bytes]] = []
         """The row keys that were looked up since the last `count_uses`."""
-        self._next = KEY
+        self._uses, self._next = 0, KEY
 
     def get(self, key: bytes) -> bytes | None:
         """See `Rows`."""
@@ -53,36 +56,34 @@ class CacheRows(Rows):
     def count_uses(self) -> None:
         """Count the lookups so far. Until then, their keys are the last to be selected."""
         popularity = self._popularity
-        if len(popularity.noted) + len(self._used) >= NOTED_MAX:
-            keys = key_count(self.table)
+        self._uses += len(self._used)
+        if self._uses >= NOTED_MAX:
+            self._uses, keys = 0, key_count(self.table)
             popularity.grow(min(COUNTERS_PER_KEY * keys, COUNTERS_MAX))
-            popularity.age_for(keys)
+            popularity.age_for(AGEING_KEYS * keys)
             popularity.risen.clear()
         popularity.check_evictions(self._used, is_stored=lambda _: False)
-        popularity.note(self._used)
+        popularity.count(self._used)
         self._used.clear()
 
-    def victims(self) -> Iterator[bytes]:
-        """Yield the rows of unpopular keys until none is left. The caller deletes each of them."""
-        popularity, used = self._popularity, {*self._used}
-        popularity.count_noted()
-        while keys := key_count(self.table):
-            sample = self._sample(min(keys, SAMPLE_KEYS))
-            ranks = zip(map(used.__contains__, sample), popularity.of_many(sample), strict=True)
-            ranked = sorted(zip(ranks, sample, strict=True))
-            survivor_at = len(ranked) * 3 // 4
-            for at, (_, key) in enumerate(ranked[: len(ranked) // KEYS_PER_VICTIM or 1]):
-                if row := self.table.get(key):  # it may have expired meanwhile
-                    popularity.watch_eviction(key, ranked[survivor_at + at][1], keys)
-                    yield row
+    def victims(self, count_max: int) -> dict[bytes, bytes]:
+        """Return the rows of at least one unpopular key, by row key. There must be a key."""
+        keys, count = key_count(self.table), min(count_max, VICTIMS_MAX)
+        sample = self._sample(min(max(count * KEYS_PER_VICTIM, SAMPLE_KEYS_MIN), keys))
+        are_in_use = map({*self._used}.__contains__, sample)
+        ranked = sorted(zip(are_in_use, self._popularity.of_many([*sample]), sample, strict=True))
+        victims = [key for _, _, key in ranked[: min(count, len(ranked) // KEYS_PER_VICTIM or 1)]]
+        for victim, (_, _, survivor) in zip(victims, ranked[len(ranked) * 3 // 4 :], strict=False):
+            self._popularity.watch_eviction(victim, survivor, keys)
+        return {key: sample[key] for key in victims}
 
-    def _sample(self, count: int) -> list[bytes]:
-        """Return so many row keys. After the last key, it begins with the first again."""
-        sample = list[bytes]()
+    def _sample(self, count: int) -> dict[bytes, bytes]:
+        """Return the rows of so many keys. After the last key, it begins with the first again."""
+        sample = dict[bytes, bytes]()
         while len(sample) < count:
-            keys, _ = self.table.block(self._next, _END, count - len(sample))
+            keys, rows = self.table.block(self._next, _END, count - len(sample))
             self._next = keys[-1] + b"\0" if keys else KEY
-            sample += keys
+            sample.update(zip(keys, rows, strict=True))
         return sample
 
 
@@ -91,6 +92,11 @@ def key_count(table: RowTable) -> int:
     return int.from_bytes(table.get(layout.KEY_COUNT) or b"")
 
 
+def has_garbage(table: RowTable) -> bool:
+    """Whether the members of a deleted collection are still in a database."""
+    return bool(table.block(layout.GARBAGE, layout.after(layout.GARBAGE), 1)[0])
+
+
 def can_shrink(table: RowTable) -> bool:
-    """Whether a database has keys, or the garbage of deleted ones."""
-    return bool(key_count(table) or table.block(layout.GARBAGE, layout.after(layout.GARBAGE), 1)[0])
+    """Whether a database has keys or garbage."""
+    return bool(key_count(table)) or has_garbage(table)

@@ -134,17 +134,9 @@ class Database:
         kind = _POPPED.get((group, cell.type_name()))
         return 0 if kind is None else len(cell.collection(kind))
 
-    def evict(self, row: bytes) -> bool:
-        """Delete the key that has this row. Returns False if it has expired instead."""
-        cell = self._keys.cell_in(row)
-        if cell.is_absent:
-            return False
-        cell.end()
-        self._note_eviction(cell.key)
-        return True
-
-    def _note_eviction(self, key: bytes) -> None:
-        """See `events.noting`."""
+    def evict(self, rows: Mapping[bytes, bytes]) -> list[bytes]:
+        """See `KeyRows.evict`."""
+        return self._keys.evict(rows)
 
     def upkeep(self, rows_max: int, due: list[bytes]) -> bool:
         """Delete so many rows of expired keys, of fields and of garbage; returns if more is due.

@@ -52,7 +52,6 @@ _IN_ROWS: Final[Mapping[type, type[RowCollection]]] = {
 }
 _KINDS: Final[Sequence[type[RowCollection]]] = (*_IN_ROWS.values(), RowStream)
 _BY_LETTER: Final = {each.letter: each for each in _KINDS}
-COLLECTION_LETTERS: Final = frozenset(_BY_LETTER)
 _SHORT: Final = b"s"
 _LONG: Final = b"t"
 _ABSENT: Final = b""
@@ -158,6 +157,30 @@ class KeyRows:
         """Delete those of some keys that have expired."""
         for row in [*self._rows_without_string(digests)]:
             self.cell_in(row)  # reading an expired key deletes it
+
+    def evict(self, rows: Mapping[bytes, bytes]) -> list[bytes]:
+        """Delete the keys with these rows, by row key. Returns those that had not expired.
+
+        Strings are deleted together, since each write to a full cache pays for that.
+        """
+        strings, others, deleted = list[bytes](), list[bytes](), dict[bytes, None]()
+        for row_key, row in rows.items():
+            letter, expiry_ms, key_bytes = HEAD.unpack_from(row)
+            if letter in _BY_LETTER or key_bytes == KEY_BYTES_MAX or 0 < expiry_ms <= self.wall_ms:
+                if not (cell := self.cell_in(row)).is_absent:
+                    cell.end()
+                    others.append(cell.key)
+                continue
+            strings.append(row[HEAD.size : HEAD.size + key_bytes])
+            digest, deleted[row_key] = row_key[len(KEY) :], None
+            if letter == _LONG:
+                deleted[STRING + digest] = None
+            if expiry_ms:
+                deleted[EXPIRY + number_bytes(expiry_ms) + digest] = None
+        self.rows.change_many(deleted)
+        layout.add(self.rows, layout.KEY_COUNT, -len(strings))
+        self.changed.update(dict.fromkeys(strings))
+        return strings + others
 
     def reclaim_fields(self, rows_max: int) -> None:
         """Delete about so many rows of expired hash fields."""

@@ -1,6 +1,6 @@
 """A view of a database that notes the events of its commands. It is used only while any are on."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 import attrs
@@ -97,8 +97,12 @@ class NotingDatabase(Database):
                 log.add(*event)
         return answer
 
-    def _note_eviction(self, key: bytes) -> None:
-        self._log.add("e", "evicted", key)
+    def evict(self, rows: Mapping[bytes, bytes]) -> list[bytes]:
+        """Evict keys, and note their events."""
+        keys = super().evict(rows)
+        for key in keys:
+            self._log.add("e", "evicted", key)
+        return keys
 
     def _execute(self, command: RedisCommand, words: Sequence[bytes]) -> Answer:
         logged_bytes = self._log.size_bytes
