@@ -80,13 +80,16 @@ def replicator_spec(built: Callable[[], Replicator]) -> ChildSpec:
     )
 
 
-def empty_table(config: Config, found: FoundJournal | None) -> RecordTable:
+def empty_table(config: Config, journal: LoadedJournal | None) -> RecordTable:
     """Return an empty record table that suits the configuration and the loaded journal."""
+    bytes_max = config.memory_max_bytes
+    if journal is not None:  # the journal must have room for the table's watermarks
+        bytes_max = min(bytes_max, journal.upkeep.disk.size_bytes or bytes_max)
     return make_table(
         config.virtual_nodes,
-        config.memory_max_bytes,
+        bytes_max,
         evicts=config.eviction != "none",
-        saved_slots=0 if found is None else found.watermark_slots,
+        saved_slots=0 if journal is None else journal.found.watermark_slots,
         cache_databases=config.resp_evict,
     )
 

@@ -26,11 +26,14 @@ from typing import Any, Final, TypeAlias
 
 import attrs
 
+from cluster.core.journal.disk_space import DiskUse
 from cluster.core.journal.saved_state import SavedState
 from cluster.core.storage.unsaved import Portion
 
 NO_CEILING: Final = 0
 """Lower than every real ceiling, so it never raises the saved one."""
+
+_UNMEASURED: Final = DiskUse()
 
 
 @attrs.frozen(kw_only=True)
@@ -42,7 +45,8 @@ class BeginTurn:
         answer_by: deadline for the answer, which carries only the ceiling if no flush is due yet.
         journal_bytes: total size of all segments.
         again_from: the next partition to compact; None if no compaction is in progress.
-        is_full: whether the last flush failed because the disk is full.
+        disk: the last measurement of the disk; the same object until the next one.
+        free_bytes: the free space in that measurement, less what the journal has grown by since.
         is_incomplete: whether segments are missing, so that the whole table must be rewritten.
         has_quarantined: whether the journal has acted on `FlushStart.quarantines` in this boot.
         saved: the journal's report, unless that has been sent already.
@@ -52,7 +56,8 @@ class BeginTurn:
     answer_by: float = 0.0
     journal_bytes: int = 0
     again_from: int | None = None
-    is_full: bool = False
+    disk: DiskUse = _UNMEASURED
+    free_bytes: int = _UNMEASURED.free_bytes
     is_incomplete: bool = False
     has_quarantined: bool = False
     saved: "ChangesSaved | None" = None

@@ -19,7 +19,13 @@ from cluster.core.journal.flushes import (
 )
 from cluster.core.journal.saved_state import SavedReplicas, SavedState
 from cluster.core.journal.startup_state import FoundJournal
-from cluster.core.journal.upkeep import is_due, next_partitions, saved_at_once
+from cluster.core.journal.upkeep import (
+    PARTITION_BYTES,
+    RECORD_BYTES,
+    is_due,
+    next_partitions,
+    saved_at_once,
+)
 from cluster.core.reserved_keys import PREFIX, reserved_prefix
 from cluster.core.ring.cluster_ids import ClusterIds, SavedClusterIds, merged
 from cluster.core.ring.ring_spec import RingSpec
@@ -93,6 +99,8 @@ class JournalLedger:
         self._has_urgent_state = False
         self._state, self._state_fields = SavedState(), dict[str, Any]()
         self._portions: Iterator[Portion] = iter(())
+        self._compacted = range(0)
+        """The partitions that the most recently started flush compacts."""
 
     # ------------------------------------------------------------------ state to save
 
@@ -158,8 +166,11 @@ class JournalLedger:
         if self.saved.flush < self._void_flush:
             void = VoidJournal.QUARANTINED
         needs_all = quarantines or void is VoidJournal.QUARANTINED or asked.is_incomplete
-        begins_again, again_from = self._note_saved_again(asked, needs_all=needs_all)
-        self.unsaved.begin()
+        if needs_all:
+            self.unsaved.note_partitions(range(self.table.partitions))
+        begins_again, again = self._next_to_compact(asked)
+        self._compacted, again_from = again or range(0), None if again is None else again.stop
+        self.unsaved.begin(self._compacted)
         self._portions = self.unsaved.portions(self.table)
         self.flush += 1
         self._has_dropped = False
@@ -179,29 +190,36 @@ class JournalLedger:
             self.flush, now, wall_ms, self._state, begins_again, again_from, quarantines, void
         )
 
-    def _note_saved_again(self, asked: BeginTurn, *, needs_all: bool) -> tuple[bool, int | None]:
-        """Add the next partitions to compact to this flush, so that old segments can be deleted.
+    def compacted_bytes(self) -> int:
+        """Return the size that the journal would have after a compaction."""
+        table, retired = self.table, self.table.retired_registers
+        size_bytes = table.statistics().bytes + retired.saved_bytes
+        if isinstance(table, EvictingTable):
+            size_bytes += table.watermarks.saved_bytes
+        return size_bytes + RECORD_BYTES * len(table) + PARTITION_BYTES * table.partitions
 
-        Returns:
-            `begins_again` and `again_from` for the `FlushStart`.
-        """
-        table, unsaved = self.table, self.unsaved
-        held, retired = table.statistics(), table.retired_registers
-        sizes = held.records + retired.count, held.bytes + retired.saved_bytes, len(unsaved)
-        if needs_all:
-            unsaved.note_partitions(range(table.partitions))
-        journal_bytes = asked.journal_bytes - (self.found.size_bytes if self.trimmed else 0)
+    def _next_to_compact(self, asked: BeginTurn) -> tuple[bool, range | None]:
+        """Return whether this flush begins a compaction, and its share of one, if there is one."""
+        table, unsaved, first = self.table, self.unsaved, asked.again_from
         if unsaved.partitions == table.partitions:  # this flush already rewrites every partition
-            begins_again, first = True, table.partitions
-        elif asked.again_from is not None:
-            begins_again, first = False, asked.again_from
-        elif is_due(journal_bytes, *sizes, is_full=asked.is_full):
-            begins_again, first = True, 0
-        else:
+            return True, range(table.partitions, table.partitions)
+        records, table_bytes = len(table) + table.retired_registers.count, self.compacted_bytes()
+        # A large record counts as several.
+        changed_bytes = min(len(unsaved) * unsaved.record_bytes, table_bytes)
+        changed = max(len(unsaved), changed_bytes * records // table_bytes)
+        if self.trimmed:
+            asked = attrs.evolve(asked, journal_bytes=asked.journal_bytes - self.found.size_bytes)
+        if first is None and not is_due(asked, records, table_bytes, changed):
             return False, None
-        again = next_partitions(table, first, saved_at_once(*sizes))
-        unsaved.note_partitions(again)
-        return begins_again, again.stop
+        if first is not None and self._compacted and self.saved.flush < self.flush:
+            first = min(first, self._compacted.start)  # that flush has failed
+        start = first or 0
+        rest_bytes = table_bytes * (table.partitions - start) // table.partitions
+        if not asked.disk.usable_bytes and rest_bytes > asked.free_bytes:
+            # It could not finish, and would take the space that deletes need.
+            return False, None if first is None else range(first, first)
+        again = next_partitions(table, start, saved_at_once(records, table_bytes, changed))
+        return first is None, again
 
     def next_changes(
         self, question: JournalQuestion, start: FlushStart | None, ceiling: int

@@ -14,16 +14,27 @@ from typing import Final, Protocol
 
 import attrs
 
-from cluster.core.journal.flushes import ChangesSaved
+from cluster.core.journal.disk_space import DiskUse
+from cluster.core.journal.flushes import BeginTurn, ChangesSaved
+from cluster.core.log.allowance import spare_bytes
 
 SEGMENT_BYTES: Final = 64 << 20
 
 LIMIT: Final = 2.35
 """Maximum journal size as a multiple of the table size, including both old and new segments during
-a compaction. Frame and record headers, and the changes in one flush, are extra."""
+a compaction. The changes in one flush are extra."""
 
 SMALL_BYTES: Final = 4 << 20
-"""Journals up to this size are not compacted because of `LIMIT`."""
+"""Journals up to this size are not compacted because of `LIMIT`, unless the disk is small."""
+
+RECORD_BYTES: Final = 5
+PARTITION_BYTES: Final = 64
+"""The headers that a compaction writes for each record, and for each partition."""
+
+TIGHT: Final = 1.3
+GARBAGE_SHARE: Final = 8
+"""With less free space than `TIGHT` times what a compaction writes, it begins as soon as it would
+free the table size divided by `GARBAGE_SHARE`."""
 
 AGAIN_RECORDS: Final = 20_000
 AGAIN_BYTES: Final = 8 << 20
@@ -60,21 +71,17 @@ class Sizes(Protocol):
         """Return the number of records in a partition."""
 
 
-def is_due(
-    journal_bytes: int, records: int, table_bytes: int, changed: int, *, is_full: bool = False
-) -> bool:
-    """Return whether to start a compaction now. See `saved_at_once` for the arguments.
-
-    If the disk `is_full`, compact once most keys have changed, as after a mass delete. That needs
-    little more space than the changes themselves, and frees the rest.
-    """
-    if is_full and 2 * changed > records and journal_bytes > table_bytes:
-        return True
-    if journal_bytes <= SMALL_BYTES:
+def is_due(asked: BeginTurn, records: int, table_bytes: int, changed: int) -> bool:
+    """Return whether to start a compaction now. See `saved_at_once` for the arguments."""
+    journal_bytes = asked.journal_bytes
+    if journal_bytes <= min(SMALL_BYTES, spare_bytes(asked.disk.size_bytes)):
         return False
     # The changes expected during the compaction, as a fraction of the table.
     meanwhile = changed / saved_at_once(records, table_bytes, changed)
     to_write = table_bytes * (1 + meanwhile + changed / max(1, records))
+    is_worthwhile = journal_bytes - table_bytes > table_bytes // GARBAGE_SHARE
+    if is_worthwhile and asked.free_bytes < TIGHT * to_write:
+        return True
     return journal_bytes + to_write > LIMIT * table_bytes
 
 
@@ -122,6 +129,7 @@ class Upkeep:
         saved: the last report.
         others: the other series on the disk, by database.
         others_unsaved_since: the time of their oldest unsaved change; `inf` while they keep up.
+        disk: the last measurement of the disk.
     """
 
     sizes: dict[int, int]
@@ -139,6 +147,7 @@ class Upkeep:
     saved: ChangesSaved = attrs.field(factory=ChangesSaved)
     others: dict[int, OtherSeries] = attrs.field(factory=dict)
     others_unsaved_since: float = inf
+    disk: DiskUse = attrs.field(factory=DiskUse)
 
     @property
     def bytes(self) -> int:

@@ -1,11 +1,23 @@
 """How the ordered databases share the memory limit of their node (`storage.memory.limit`)."""
 
 from collections.abc import Callable
+from typing import NamedTuple
 
 import attrs
 
 from cluster.core.owners.memory_sizes import UNLIMITED_BYTES
 from cluster.core.types import NodeId
+
+
+class DiskRoom(NamedTuple):
+    """The room for a database on a disk that is filling up; see `journal.disk_budget`."""
+
+    rows_max: int
+    """The memory of its rows above which the disk is full."""
+    worker_bytes: int
+    """How much the workers of a queue may add beyond that."""
+    needed_bytes: int
+    usable_bytes: int
 
 
 @attrs.frozen
@@ -24,6 +36,8 @@ class RowMemory:
         size_of: returns a node's `--memory-max`, or else the highest that fits its machine; None
             if that is unknown.
         free_bytes: returns how much more the process may allocate without using its reserve.
+        disk_room: returns the room for a database on the disk; None while there is plenty.
+        disk_failure: returns why the journal, which has the registers, fails; empty if it works.
     """
 
     note_use: Callable[[int], None] = lambda _: None
@@ -34,3 +48,5 @@ class RowMemory:
     growth_bytes: Callable[[], int] = lambda: UNLIMITED_BYTES
     size_of: Callable[[NodeId], int | None] = lambda _: None
     free_bytes: Callable[[], int] = lambda: UNLIMITED_BYTES
+    disk_room: Callable[[int], DiskRoom | None] = lambda _: None
+    disk_failure: Callable[[], str] = lambda: ""

@@ -75,6 +75,7 @@ class DiskNews:
         is_saving: whether there are further `supersedes` entries that are not on disk yet.
         has_saved: whether the journal has completed a flush in this boot.
         holds_up_change: whether all replicas for the target table are pulled but not yet saved.
+        usable_bytes: about the space that its files may take; see `owners.memory_sizes`.
     """
 
     supersedes: list[tuple[str, int, bytes]] = attrs.field(factory=list)
@@ -84,3 +85,4 @@ class DiskNews:
     is_saving: bool = False
     has_saved: bool = False
     holds_up_change: bool = False
+    usable_bytes: int = 1 << 62

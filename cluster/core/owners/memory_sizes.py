@@ -15,6 +15,9 @@ A node's *size* is its `--memory-max`, or else the highest value that fits its m
   cannot be undone. Meanwhile, replicas that did not fit at loading have no vote and stay whole on
   disk, so a restart with a higher limit can load them.
 * A peer whose limit was raised counts as larger once it has recovered its replicas.
+
+Disks are compared in the same way. A node whose disk is *outvoted* by larger ones does not limit
+its records by it. If that disk fills up, it fails, and the other owners continue.
 """
 
 from collections.abc import Iterable
@@ -30,6 +33,9 @@ LARGER_FACTOR: Final = 2
 replica. Limits can thus be halved or doubled one node at a time without making any node undersized.
 """
 
+LARGER_DISK_FACTOR: Final = 1.25
+"""A disk is larger if it has more than this many times the usable space."""
+
 GONE_S: Final = 120.0
 """Seconds after which an unreachable peer counts as gone. Eviction cannot be undone, so this leaves
 time to reboot a machine and load its journal."""
@@ -44,6 +50,8 @@ class MemorySizes:
     Attributes:
         caches: the ordered databases that each peer has last declared to be caches.
         look_at: when to call `follow_peers` next, even if no peer connects or disconnects.
+        disk_bytes: about the usable space on this node's disk; unlimited while it is plenty.
+        peer_disks: the same for its peers.
     """
 
     def __init__(self, own: NodeId, own_bytes: int) -> None:
@@ -52,6 +60,8 @@ class MemorySizes:
         self._peers: Final[dict[NodeId, int]] = {}
         self._evicts: Final[dict[NodeId, bool]] = {}
         self.caches: Final[dict[NodeId, tuple[int, ...]]] = {}
+        self.disk_bytes = UNLIMITED_BYTES
+        self.peer_disks: Final[dict[NodeId, int]] = {}
         self._gone_at: dict[NodeId, float] = {}
         self._gone: set[NodeId] = set()
         self.look_at = inf
@@ -98,6 +108,13 @@ class MemorySizes:
     def is_surely_undersized(self, view: RingView) -> bool:
         """Return whether this node is undersized regardless of the sizes of unknown peers."""
         return _is_outvoted(view, self._own, self._far_larger(view, self._own))
+
+    def is_disk_outvoted(self, view: RingView) -> bool:
+        """Return whether peers with larger or unknown disks can serve without this node."""
+        peers = {each.id for each in view.members} - {self._own, *self._gone}
+        least_bytes = LARGER_DISK_FACTOR * self.disk_bytes
+        larger = {x for x in peers if self.peer_disks.get(x, UNLIMITED_BYTES) > least_bytes}
+        return _is_outvoted(view, self._own, larger)
 
     def peers_without_room(self, view: RingView, held_bytes: int) -> frozenset[NodeId]:
         """Return the undersized peers whose replicas cannot fit, given the local `held_bytes`."""

@@ -4,11 +4,12 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Final, Protocol, TypeAlias
 
 from cluster.core.messages.operations import FULL_VOTE, NonVoting, Origin
+from cluster.core.owners.memory_sizes import UNLIMITED_BYTES
 from cluster.core.owners.routes import Routes
 from cluster.core.replicator.common.counters import Counters
 from cluster.core.storage.clock import hlc_of, is_ballot
 from cluster.core.storage.memory.container import ContainerLimit, is_near
-from cluster.core.storage.memory.limit import MemoryLimit
+from cluster.core.storage.memory.limit import DiskLimit, MemoryLimit
 from cluster.core.storage.memory.sizing import Spare
 from cluster.core.storage.promises import Promises
 from cluster.core.storage.record import is_lease, value_stamp_of
@@ -18,6 +19,8 @@ from cluster.core.types import Stamp
 
 KeepReplaced: TypeAlias = Callable[[bytes, bytes, bytes], None]
 """Called with a key, its ordinary record, and the register record that will replace it."""
+
+_PLENTY: Final = Spare("its memory", UNLIMITED_BYTES, UNLIMITED_BYTES, 0)
 
 
 class AwaitedDisk(Protocol):
@@ -47,7 +50,7 @@ class OwnReplicas:
         self.table: Final = table
         self.promises: Final = Promises(table)
         self.memory_limit = memory_limit
-        """A node without a configured limit gets one when its container runs low on memory."""
+        """A node without a configured limit gets one when its container or its disk runs low."""
         self.ceiling: int | None = None
         """The ceiling saved on disk: a clock reading that lock tokens must not exceed. None if
         there is no disk, or no ceiling is needed.
@@ -64,6 +67,13 @@ class OwnReplicas:
             self.memory_limit.follow(spare)
         elif is_near(spare):
             self.memory_limit = ContainerLimit(self.table, spare, refusals)
+
+    def limit_by_disk(self, disk: DiskLimit | None, refusals: Counter) -> None:
+        """Apply the limit of the disk, or remove it."""
+        if self.memory_limit is None and disk is not None:
+            self.memory_limit = ContainerLimit(self.table, _PLENTY, refusals)
+        if self.memory_limit is not None:
+            self.memory_limit.follow_disk(disk)
 
     @property
     def evicts(self) -> bool:

@@ -14,7 +14,7 @@ fails, they become unsaved again (`failed`).
 """
 
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import chain
+from itertools import chain, compress
 from typing import Final, Protocol
 
 import attrs
@@ -74,9 +74,21 @@ class Saved(Protocol):
 
 
 class Unsaved:
-    """The unsaved keys and partitions of one table."""
+    """The unsaved keys and partitions of one table.
 
-    __slots__ = ("_keys", "_partitions", "_shift", "_taken_keys", "_taken_partitions")
+    Attributes:
+        record_bytes: the mean size of the individually tracked records in the last flush with any.
+    """
+
+    __slots__ = (
+        "_compacted",
+        "_keys",
+        "_partitions",
+        "_shift",
+        "_taken_keys",
+        "_taken_partitions",
+        "record_bytes",
+    )
 
     def __init__(self, partitions: int) -> None:
         """Start with nothing to save.
@@ -89,6 +101,9 @@ class Unsaved:
         self._partitions: dict[int, None] = {}
         self._taken_keys: dict[bytes, None] = {}
         self._taken_partitions: dict[int, None] = {}
+        self._compacted: Sequence[int] = ()
+        """The taken partitions that the flush saves only to compact them."""
+        self.record_bytes = 0
 
     def __len__(self) -> int:
         """Return the number of unsaved keys and partitions, excluding the current flush."""
@@ -148,16 +163,31 @@ class Unsaved:
         """Mark whole partitions for saving, replacing all their previously saved states."""
         self._partitions.update(dict.fromkeys(partitions))
 
-    def begin(self) -> int:
-        """Begin a flush of everything unsaved. Return the number of individually tracked keys."""
+    def begin(self, compacted: Sequence[int] = ()) -> int:
+        """Begin a flush of everything unsaved. Return the number of individually tracked keys.
+
+        The `compacted` partitions are saved too, but do not become unsaved if the flush fails.
+        """
         assert not self._taken_keys, "one flush at a time"
         assert not self._taken_partitions, "one flush at a time"
+        self._compacted = compacted and [x for x in compacted if x not in self._partitions]
+        if compacted:
+            self.note_partitions(compacted)
         self._taken_keys, self._keys = self._keys, {}
         self._taken_partitions, self._partitions = self._partitions, {}
         return len(self._taken_keys)
 
     def portions(self, table: Saved) -> Iterator[Portion]:
         """Yield the states to save in this flush. The table may change between two portions."""
+        keys, size_bytes = self._taken_keys, 0
+        for portion in self._portions(table):
+            changed = compress(portion.records, map(keys.__contains__, portion.keys))
+            size_bytes += sum(map(len, changed))
+            yield portion
+        if keys:
+            self.record_bytes = size_bytes // len(keys)
+
+    def _portions(self, table: Saved) -> Iterator[Portion]:
         for partition in self._taken_partitions:
             marks = table.watermarks_of(partition)
             first = Portion([partition], watermarks=[(partition, marks)] if marks else [])
@@ -180,6 +210,8 @@ class Unsaved:
         """Record that the current flush may not be on disk, so that the next one includes it."""
         keys, partitions = self._taken_keys, self._taken_partitions
         self.saved()
+        for partition in self._compacted:
+            partitions.pop(partition, None)
         self.note_partitions(partitions)
         if len(keys) + len(self._keys) <= NOTED_KEYS_MAX:
             self._keys.update(keys)

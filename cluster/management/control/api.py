@@ -729,7 +729,10 @@ class ControlApi(ControlAccess):
     async def _disk(self, timeout_s: float) -> dict[str, Any] | None:
         if self._node.refs.journal is None:
             return None
-        return attrs.asdict(await ask(self._node.refs.journal, GetJournal(), timeout_s))
+        body = attrs.asdict(await ask(self._node.refs.journal, GetJournal(), timeout_s))
+        for name in "size_bytes", "free_bytes", "usable_bytes", "needed_bytes":
+            body[name] = total_of(self.registry, f"disk_{name}")
+        return body | {"is_full": bool(total_of(self.registry, "disk_full"))}
 
     async def _held_hints(self, timeout_s: float) -> HintStatus:
         if self._node.refs.hint_queue is None:

@@ -37,6 +37,8 @@ VOID: Final = ".void"
 """The ending of the journal of void replicas, until the node has been refilled."""
 HISTORY: Final = ".history"
 """The ending of the compacted segments that releases up to 0.10.0 retained."""
+RESERVE: Final = f"{JOURNAL}.reserve"
+"""The name of the file that only takes space; see `core.journal.disk_space`."""
 
 
 def old_ending(boot: int, kind: str = OLD) -> str:
@@ -67,6 +69,9 @@ class JournalFiles(Protocol):
 
     async def space(self) -> DiskSpace:
         """Measure the disk, which all series share."""
+
+    async def set_reserve(self, size_bytes: int) -> None:
+        """Keep this much space from all other files. If that fails, none is kept."""
 
     async def check_in_place(self) -> None:
         """Raise if the directory was deleted or replaced. Other methods would use a new one."""
@@ -146,8 +151,31 @@ class Directory:
 
     async def space(self) -> DiskSpace:
         """Measure the disk, which all series share."""
-        usage = await self._in_thread(partial(shutil.disk_usage, self._path))
-        return DiskSpace(usage.total, usage.free)
+        return await self._in_thread(self._space)
+
+    def _space(self) -> DiskSpace:
+        own_bytes = sum(size for name, size in self._files() if SEGMENT_NAME.fullmatch(name))
+        usage, reserve = shutil.disk_usage(self._path), self._path / RESERVE
+        reserve_bytes = reserve.stat().st_size if reserve.exists() else 0
+        return DiskSpace(usage.total, usage.free, own_bytes, reserve_bytes)
+
+    async def set_reserve(self, size_bytes: int) -> None:
+        """Keep this much space from all other files. If that fails, none is kept."""
+        await self._in_thread(partial(self._set_reserve, self._path / RESERVE, size_bytes))
+
+    def _set_reserve(self, path: Path, size_bytes: int) -> None:
+        path.unlink(missing_ok=True)
+        if not size_bytes:
+            return
+        try:
+            with _opened(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL) as file:
+                if hasattr(os, "posix_fallocate"):
+                    os.posix_fallocate(file, 0, size_bytes)
+                else:
+                    _write_all(file, bytes(size_bytes))
+        except OSError:
+            path.unlink(missing_ok=True)
+            raise
 
     async def check_in_place(self) -> None:
         """Raise if the directory was deleted or replaced. Other methods would use a new one."""

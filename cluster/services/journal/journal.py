@@ -16,6 +16,7 @@ The rules are in `core.journal`: the files in `frames`, their meaning in `replay
 
 import errno
 import math
+import os
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final, TypeAlias, assert_never
@@ -26,6 +27,7 @@ import trio
 from actors import Behaviour, Context
 from cluster.core.backoff import ExponentialBackoff
 from cluster.core.journal.disk_errors import disk_remedy
+from cluster.core.journal.disk_space import DiskUse, UsableSpace
 from cluster.core.journal.flushes import (
     BeginTurn,
     ChangesSaved,
@@ -72,12 +74,16 @@ STRICT_PAUSE_S: Final = 0.5
 LOOK_S: Final = 0.5
 """Longest pause between two checks whether the ceiling has to be raised."""
 
+MEASURE_S: Final = 1.0
+"""How often the disk is measured. That is also done whenever a failure begins or ends."""
+
 HISTORY_S: Final = 900.0
 """How long after a start the `HISTORY` files of an earlier release are kept for disk snapshots."""
 
 RAISED_BY: Final = CEILING_MS * 6 // 10 << COUNTER_BITS
 """A ceiling that is higher by this much is worth a write of its own."""
 
+_NO_SPACE: Final = frozenset(map(os.strerror, (errno.ENOSPC, errno.EDQUOT)))
 _GOES_ON: Final = Moment(goes_on=True)
 _NO_PORTION: Final = Portion()
 _VOID_ENDS: Final = (VoidJournal.DELETE, VoidJournal.HAND_OVER)
@@ -170,6 +176,10 @@ class Journal(Behaviour[ToJournal]):
         self._head_bytes = 0
         self._is_full = False
         """Whether the last flush failed for lack of room."""
+        self._usable: Final = UsableSpace()
+        self._measured_bytes = upkeep.bytes
+        """The size of the journal at the last measurement of the disk."""
+        self._measurement_due = trio.Event()
         self._remedy = ""
         self._failures = 0
         self._failed_at = self._failing_s = 0.0
@@ -202,6 +212,7 @@ class Journal(Behaviour[ToJournal]):
         self._report(at=self._upkeep.saved.at or ctx.now())
         self._send_report()
         self._node.refs.ring_keeper.tell_control(self._upkeep.saved)
+        await self._measure()
         try:
             await self._begin_segment()
         except OSError as error:
@@ -211,6 +222,27 @@ class Journal(Behaviour[ToJournal]):
         ask = self._node.refs.replicator.tell_control
         self._runner = StepRunner(ctx, self._flushes(ctx), ask, self._send_report)
         ctx.start_task(self._runner.run, self._files.appender, name="appends")
+        ctx.start_task(self._measure_regularly, name="disk space")
+
+    async def _measure_regularly(self) -> None:
+        while True:
+            with trio.move_on_after(MEASURE_S):
+                await self._measurement_due.wait()
+            self._measurement_due = trio.Event()
+            await self._measure()
+
+    async def _measure(self) -> None:
+        """Measure the disk, and release the reserve or take it back."""
+        try:
+            space = await self._files.space()
+            wanted_bytes = space.wanted_reserve(has_run_out=self._status().failure in _NO_SPACE)
+            if wanted_bytes != space.reserve_bytes:
+                await self._files.set_reserve(wanted_bytes)
+                space = await self._files.space()
+        except OSError:
+            return  # the flushes report what is wrong with the disk
+        self._upkeep.disk = DiskUse(space.size_bytes, space.free_bytes, self._usable.after(space))
+        self._measured_bytes = self._upkeep.bytes
 
     def _plan_flush(self, ctx: _Context) -> None:
         """Pause for half an interval, unless the disk would then be a whole one behind."""
@@ -225,7 +257,9 @@ class Journal(Behaviour[ToJournal]):
                 if message.question is self._question:  # else it was asked before a crash
                     self._runner.resume(message)
             case SeriesChanged():
-                self._upkeep.note_other(message.database, message.state)
+                if message.state.failure != upkeep.others[message.database].failure:
+                    self._measurement_due.set()
+                upkeep.note_other(message.database, message.state)
             case LogsUnsaved():
                 upkeep.others_unsaved_since = message.since
             case GetJournal():
@@ -363,7 +397,8 @@ class Journal(Behaviour[ToJournal]):
             answer_by=min(self._due_at, ctx.now() + LOOK_S),
             journal_bytes=upkeep.bytes,
             again_from=upkeep.again_from,
-            is_full=self._is_full,
+            disk=upkeep.disk,
+            free_bytes=upkeep.disk.free_bytes + self._measured_bytes - upkeep.bytes,
             is_incomplete=upkeep.is_incomplete,
             has_quarantined=upkeep.has_quarantined,
             saved=saved,
@@ -560,6 +595,8 @@ class Journal(Behaviour[ToJournal]):
                 upkeep.sizes[number] = size
         except OSError:
             return  # it fails as before; the next segment says how much of this one counts
+        if self._is_full:
+            await self._measure()
 
     def _on_failure(self, ctx: _Context, error: OSError) -> None:
         self._number = 0  # how much of the last segment is on the disk is unknown
@@ -581,6 +618,7 @@ class Journal(Behaviour[ToJournal]):
     def _on_success(self, ctx: _Context) -> None:
         if self._failures:
             self._failures, self._is_full = 0, False
+            self._measurement_due.set()
             text = "--data-dir: the disk works again, and everything is saved"
             decision = StoryEntry(Decision.DISK_RECOVERED)
             self._node.announce(ctx, "info", text, decision, kind="journal")

@@ -9,6 +9,7 @@ from typing import Final
 import attrs
 import trio
 
+from cluster.core.journal.disk_space import DiskUse
 from cluster.core.journal.flushes import ChangesSaved
 from cluster.core.journal.frames import (
     JournalFrame,
@@ -87,7 +88,7 @@ async def load_journal(
         OSError: the disk fails.
     """
     sizes = await files.sizes()
-    upkeep = Upkeep(dict(sorted(sizes)))
+    upkeep = Upkeep(dict(sorted(sizes)), disk=DiskUse((await files.space()).size_bytes))
     upkeep.quarantined_bytes = await files.quarantined_bytes()
     upkeep.has_void_journal = bool(await files.quarantined_bytes(VOID))
     if not sizes:

@@ -51,6 +51,7 @@ class MemoryFiles:
 
     Attributes:
         size_bytes: the room for all files of all series, including the quarantined ones.
+        reserve_bytes: the part of that room which `set_reserve` has taken.
         latency_s: how long each access takes while the disk is well.
         delay_s: how much longer it takes now.
         failure: error number of each access; 0: none fails. With `errno.ENOSPC`, only writes do.
@@ -65,6 +66,7 @@ class MemoryFiles:
     ) -> None:
         """Start empty."""
         self.size_bytes = size_bytes
+        self.reserve_bytes = 0
         self.crashes: Final = crashes
         self.latency_s: Final = latency_s
         self.disk_s = 0.0
@@ -87,6 +89,7 @@ class MemoryFiles:
         Later writes of the crashed node do not change the returned disk.
         """
         disk = MemoryFiles(self.crashes + 1, self.latency_s, self.size_bytes)
+        disk.reserve_bytes = self.reserve_bytes
         self._copy_after_crash(disk, rng)
         for name, other in self.others.items():
             other._copy_after_crash(disk.series(name), rng)
@@ -126,12 +129,21 @@ class MemoryFiles:
     @property
     def _free_bytes(self) -> int:
         disk = self._disk
-        return 0 if disk.failure == errno.ENOSPC else max(0, disk.size_bytes - disk.used_bytes)
+        left_bytes = disk.size_bytes - disk.used_bytes - disk.reserve_bytes
+        return 0 if disk.failure == errno.ENOSPC else max(0, left_bytes)
 
     async def space(self) -> DiskSpace:
         """Measure the disk. That takes no time, since a file system has these numbers in memory."""
         await trio.lowlevel.checkpoint()
-        return DiskSpace(self._disk.size_bytes, self._free_bytes)
+        disk = self._disk
+        files = (file for each in (disk, *disk.others.values()) for file in each._files.values())
+        own_bytes = sum(len(file.data) for file in files)
+        return DiskSpace(disk.size_bytes, self._free_bytes, own_bytes, disk.reserve_bytes)
+
+    async def set_reserve(self, size_bytes: int) -> None:
+        """Keep this much room from all other files."""
+        await trio.lowlevel.checkpoint()
+        self._disk.reserve_bytes = size_bytes
 
     def _failure_of(self, content: bytes) -> int:
         """Return the error number of writing this now; 0 if it succeeds."""

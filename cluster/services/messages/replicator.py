@@ -1,11 +1,12 @@
 """Messages to the replicator, and its replies and notifications."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import TypeAlias
 
 import attrs
 
 from actors import Ref, Request
+from cluster.core.log.memory import DiskRoom
 from cluster.core.messages.digests import (
     Answer,
     DigestRequest,
@@ -476,9 +477,15 @@ class RecoveryStatus:
 
 @attrs.frozen
 class RowsHeld:
-    """Tells `replicator` the size of the rows of ordered databases. It answers with `RowRoom`."""
+    """Tells `replicator` the size of the rows of ordered databases. It answers with `RowRoom`.
+
+    Attributes:
+        size_bytes: the memory of all rows, copies and kept entries.
+        tables: by database, the memory of the rows alone, which is what its log has to save.
+    """
 
     size_bytes: int
+    tables: Mapping[int, int] = attrs.field(factory=dict)
 
 
 @attrs.frozen
@@ -494,6 +501,8 @@ class RowRoom:
     has_import_room: bool = True
     caches: tuple[tuple[str, tuple[int, ...]], ...] = ()
     """See `MemorySizes`."""
+    disk_room: DiskRoom | None = None
+    disk_failure: str = ""
 
 
 @attrs.frozen

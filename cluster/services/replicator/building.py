@@ -10,6 +10,7 @@ from cluster.core.telemetry.metrics import Counter
 from cluster.services.node_context import NodeContext
 from cluster.services.replicator.destinations import PeerLinks, ReplyRoutes
 from cluster.services.replicator.digest_answers import DigestAnswers
+from cluster.services.replicator.disk_account import DiskAccount
 from cluster.services.replicator.followers import Followers
 from cluster.services.replicator.held_replies import HeldReplies
 from cluster.services.replicator.memory_manager import MemoryManager, refusal_counter
@@ -97,12 +98,13 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> BuiltRepl
     )
 
     # Components that handle messages from the journal, clients, peers and other actors.
-    journal = flush_answers = None
+    journal = flush_answers = disk_account = None
     if ledger is not None:
         assert held is not None, "a node with a disk holds replies"
         assert node.refs.journal is not None, "and has the actor that writes to it"
         assert dispatcher.recovery.disk is not None, "and recovers from it"
         flush_answers = FlushAnswers(ledger, dispatcher.recovery.disk)
+        disk_account = DiskAccount(node.registry, ledger, replicas, dispatcher.recovery, refusals)
         journal = JournalExchange(
             flush_answers,
             node.refs.journal,
@@ -110,6 +112,7 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> BuiltRepl
             time,
             node.trace,
             on_saved=recovering.on_saved,
+            on_disk=disk_account.on_flush,
             send_released=outbox.send_released,
         )
     clients = ClientFrames(dispatcher, links, reply_routes, metrics, spans, held, node.trace)
@@ -149,6 +152,7 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> BuiltRepl
             dispatcher.recovery.sizes,
             node.refs.ordered,
             options.machine,
+            disk_account,
             has_caches=bool(options.settings.ordered_caches),
         ),
         popular=popular,

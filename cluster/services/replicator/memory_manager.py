@@ -115,7 +115,7 @@ class MemoryManager:
         ).follow(lambda: table.held_bytes)
         registry.gauge(
             "hypercache_dist_memory_limit_bytes", "Value of --memory-max; 0: no limit."
-        ).follow(lambda: 0 if memory_limit is None else memory_limit.bytes_max)
+        ).follow(lambda: 0 if memory_limit is None else memory_limit.memory_max)
         registry.gauge(
             "hypercache_dist_state_bytes", "Memory of the keys that are state, and never evicted."
         ).follow(lambda: table.protected_bytes)
@@ -170,9 +170,10 @@ class MemoryManager:
         self._decisions.add(ctx, Decision.RECORDS_EVICTED, NO_PEER, count, why=why)
         if count and not self._has_logged_eviction:
             self._has_logged_eviction = True
+            limit = "the disk has room for" if memory_limit.disk_shortage else "--memory-max is"
             self._node.log(
                 "warning",
-                f"records take {memory_limit.held_bytes} bytes, --memory-max is "
+                f"records take {memory_limit.held_bytes} bytes, {limit} "
                 f"{memory_limit.bytes_max}: from now on the least popular ones are evicted; this "
                 "line is logged once",
             )

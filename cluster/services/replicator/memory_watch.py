@@ -145,7 +145,7 @@ class MemoryWatch:
                 "larger, a restart frees the memory of the small ones; this line is logged once"
             )
             why = Reason.PROCESS_SIZE.given(
-                resident_bytes=resident_bytes, limit_bytes=limit.bytes_max
+                resident_bytes=resident_bytes, limit_bytes=limit.memory_max
             )
             self._warn(text, StoryEntry(Decision.LIMIT_LOWERED, why=why))
 

@@ -1,5 +1,6 @@
 """Counts the rows of ordered databases towards the replicator's memory limit."""
 
+from functools import partial
 from typing import Final
 
 from actors import Ref
@@ -7,6 +8,7 @@ from cluster.core.owners.memory_sizes import UNLIMITED_BYTES, MemorySizes
 from cluster.core.replicator.own_replicas import OwnReplicas
 from cluster.core.storage.memory.sizing import MachineMemory, records_within
 from cluster.services.messages.replicator import RowRoom, RowsHeld
+from cluster.services.replicator.disk_account import DiskAccount
 
 MEASURE_BYTES: Final = 1 << 20
 """While the rows change, the free memory is measured once per so many bytes."""
@@ -21,6 +23,7 @@ class RowAccount:
         sizes: MemorySizes,
         ordered: Ref[RowRoom],
         machine: MachineMemory | None,
+        disk: DiskAccount | None,
         *,
         has_caches: bool,
     ) -> None:
@@ -29,6 +32,7 @@ class RowAccount:
         self._sizes: Final = sizes
         self._ordered: Final = ordered
         self._machine: Final = machine
+        self._disk: Final = disk
         self._was_full = False
         self._free_bytes, self._measured_at = UNLIMITED_BYTES, -MEASURE_BYTES
 
@@ -57,9 +61,13 @@ class RowAccount:
         self._was_full = is_full
         has_import_room = limit is None or limit.has_room_for_imported_rows()
         sizes = self._sizes.known()
+        if disk := self._disk:
+            disk.on_tables(held.tables)
+            disk.on_change = partial(self.on_held, held)
         self._ordered.tell_control(
             RowRoom(
                 is_full, is_overrun, room_bytes, free_bytes, sizes, row_bytes_max, has_import_room,
                 (*self._sizes.caches.items(),) if self._has_caches else (),
+                disk.row_room if disk else None, disk.failure if disk else "",
             )
         )  # fmt: skip

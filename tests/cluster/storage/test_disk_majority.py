@@ -68,10 +68,10 @@ async def changed(cluster, name="n1"):
     return [each.id for each in ring.members]
 
 
-async def only_n3_saves(cluster, values):
+async def only_n3_saves(cluster, values, failure=errno.ENOSPC):
     """Write values that the disks of n1 and n2 do not get."""
     for name in ("n1", "n2"):
-        cluster.disks[name].failure = errno.ENOSPC
+        cluster.disks[name].failure = failure
     await write(cluster, values)
 
 
@@ -349,7 +349,7 @@ async def test_journals_stay_in_use_after_a_boot_in_which_their_disks_were_full(
 async def test_no_lock_is_granted_above_the_ceiling_and_tokens_rise_after_a_cut():
     async with with_disks() as cluster:
         async with cluster.client() as cache:
-            await only_n3_saves(cluster, OLD)
+            await only_n3_saves(cluster, OLD, errno.EIO)
             async with cache.lock("job", ttl=1) as lock:
                 before = lock.token
             await trio.sleep(6)

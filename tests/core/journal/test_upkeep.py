@@ -2,6 +2,7 @@
 
 import pytest
 
+from cluster.core.journal.flushes import BeginTurn
 from cluster.core.journal.upkeep import Upkeep, is_due, next_partitions, saved_at_once
 
 PARTITIONS = 1024
@@ -26,6 +27,10 @@ class Sparse(Table):
         return partition * self.records // PARTITIONS < (partition + 1) * self.records // PARTITIONS
 
 
+def asked(upkeep):
+    return BeginTurn(journal_bytes=upkeep.bytes)
+
+
 def go_on(upkeep, table, records):
     """Advance the pass that saves the table again by about `records`; return those partitions."""
     if upkeep.again_from is None:
@@ -43,7 +48,7 @@ def test_the_old_and_the_new_segments_take_two_and_a_half_times_the_table(size, 
     table, upkeep, last_segment, passes, saved_again = Table(records), Upkeep({1: 0}), 1, 0, 0
     peak_bytes = 0
     for _ in range(20 * records // changed):
-        if upkeep.again_from is None and is_due(upkeep.bytes, records, records * size, changed):
+        if upkeep.again_from is None and is_due(asked(upkeep), records, records * size, changed):
             last_segment += 1
             passes += 1
             upkeep.sizes[last_segment] = 0
@@ -66,7 +71,7 @@ def test_the_old_and_the_new_segments_take_two_and_a_half_times_the_table(size, 
 def test_a_few_large_values_take_no_more(records, size):
     table, upkeep, last_segment, peak_bytes = Sparse(records), Upkeep({1: 0}), 1, 0
     for _ in range(20 * records):
-        if upkeep.again_from is None and is_due(upkeep.bytes, records, records * size, 1):
+        if upkeep.again_from is None and is_due(asked(upkeep), records, records * size, 1):
             last_segment += 1
             upkeep.sizes[last_segment] = 0
             upkeep.again_from, upkeep.again_in = 0, last_segment

@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from cluster.core.journal.disk_space import DiskSpace
+from cluster.core.journal.disk_space import DiskSpace, UsableSpace
 from cluster.services.journal.files import Directory
 from cluster.services.journal.memory_files import MemoryFiles
 
@@ -16,7 +16,7 @@ async def test_all_series_and_quarantined_files_share_a_simulated_disk():
     await disk.create(1, bytes(30))
     await disk.quarantine(1, "old")
     await log.create(1, bytes(50))
-    assert await log.space() == DiskSpace(size_bytes=100, free_bytes=20)
+    assert await log.space() == DiskSpace(size_bytes=100, free_bytes=20, own_bytes=50)
 
     with pytest.raises(OSError, match="No space") as caught:
         await log.append(1, bytes(21))
@@ -36,3 +36,34 @@ async def test_a_directory_measures_its_file_system(tmp_path):
     space = await directory.space()
     directory.close()
     assert 0 < space.free_bytes < space.size_bytes
+
+
+async def test_the_reserve_takes_real_blocks_and_is_no_segment(tmp_path):
+    directory = Directory(str(tmp_path))
+    await directory.create(1, bytes(10))
+    await directory.set_reserve(1 << 20)
+    space, file = await directory.space(), (tmp_path / "journal.reserve").stat()
+    assert (space.own_bytes, space.reserve_bytes) == (10, 1 << 20)
+    assert file.st_blocks * 512 >= 1 << 20
+    assert await directory.last_numbers() == {"journal": 1}
+    await directory.set_reserve(0)
+    assert (await directory.space()).reserve_bytes == 0
+    directory.close()
+
+
+def test_the_reserve_is_taken_back_only_if_a_compaction_would_fit():
+    def wanted(free_bytes, reserve_bytes, has_run_out=False):
+        space = DiskSpace(3200, free_bytes, own_bytes=1000, reserve_bytes=reserve_bytes)
+        return space.wanted_reserve(has_run_out=has_run_out)
+
+    assert [wanted(25, 100), wanted(24, 100), wanted(2000, 100, has_run_out=True)] == [100, 0, 0]
+    assert [wanted(699, 0), wanted(700, 0)] == [0, 100]
+
+
+def test_usable_space_follows_other_files_at_once_but_not_a_late_release_of_its_own():
+    usable = UsableSpace()
+    assert usable.after(DiskSpace(10_000, 1000, 3000, 100)) == 4000
+    assert usable.after(DiskSpace(10_000, 1000, 1000, 100)) == 4000
+    assert usable.after(DiskSpace(10_000, 3000, 1000, 100)) == 4000
+    assert usable.after(DiskSpace(10_000, 500, 1000, 100)) == 3500
+    assert usable.after(DiskSpace(10_000, 100, 1000, 0)) == 0

@@ -251,6 +251,7 @@ async def test_a_node_starts_if_rewriting_needs_space_that_the_disk_lacks():
         await trio.sleep(5)
         assert await disk.sizes() == segments, "no segment declares the tail durable"
         is_full = False
+        await trio.sleep(3)
         async with cluster.client(timeout=10) as cache:
             await cache.set("later", "value")
             assert await cache.get("key") == "value"

@@ -223,7 +223,7 @@ class Evictor:
     def _has_work(self) -> bool:
         """Return whether memory must be freed, or eviction markers are waiting to be sent."""
         memory_limit = self._memory_limit
-        if memory_limit.is_undersized:
+        if not memory_limit.evicts:
             return bool(self._table.queued_markers)
         if (
             self._quota
@@ -249,7 +249,7 @@ class Evictor:
         self._sort_partitions()
         memory_limit = self._memory_limit
         found = self._send_queued_markers()
-        if memory_limit.is_undersized:
+        if not memory_limit.evicts:
             return found
         wanted = min(
             memory_limit.wanted + memory_limit.kept_for_resend,

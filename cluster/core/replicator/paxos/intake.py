@@ -54,7 +54,9 @@ class StepIntake:
         self._queues: Final = queues
         self._open_steps: Final = open_steps
         self._room: Final = room
-        self.protected_room: Final = ProtectedRoom(time, replicas, settings.may_name_keys)
+        self.protected_room: Final = ProtectedRoom(
+            settings.node_id, time, replicas, settings.may_name_keys
+        )
 
     def submit(
         self, request: PendingRequest, groups: Mapping[int, Sequence[int]], asked: ClientRequest

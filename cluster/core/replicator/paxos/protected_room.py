@@ -19,7 +19,7 @@ from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.storage.memory.state_census import StateGroup, largest_group
 from cluster.core.storage.protection import adds_data
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
-from cluster.core.types import PERMILLE, Stamp
+from cluster.core.types import PERMILLE, NodeId, Stamp
 
 CENSUS_S: Final = 1.0
 """The minimum time between two searches for the keys that hold most of the state."""
@@ -52,8 +52,13 @@ class ProtectedRoom:
     """
 
     def __init__(
-        self, time: BatchTime, replicas: OwnReplicas, may_name_keys: Callable[[], bool]
+        self,
+        node: NodeId,
+        time: BatchTime,
+        replicas: OwnReplicas,
+        may_name_keys: Callable[[], bool],
     ) -> None:
+        self._node: Final = node
         self._may_name_keys: Final = may_name_keys
         self._largest: StateGroup | None = None
         self._census_at = -inf
@@ -136,6 +141,8 @@ class ProtectedRoom:
         """Count the refusal of a write that adds state, and return the message for it."""
         if (limit := self._replicas.memory_limit) is not None:
             limit.refusals.value += 1
+            if limit.disk_shortage:
+                return f"nothing was done, because node {self._node} {limit.disk_shortage}"
         return f"no memory for more state, so nothing was done. {self.explain(key)}"
 
     def explain(self, key: bytes) -> str:

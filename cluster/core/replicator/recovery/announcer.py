@@ -101,7 +101,7 @@ class Announcer:
                 boots=self._routes.boots(),
                 unsynced=self.unsynced,
                 epoch=self._changing_epoch,
-                disk=None if self._disk is None else self._disk.news(),
+                disk=None if self._disk is None else self._disk.news(self._sizes.disk_bytes),
                 memory_bytes=self._sizes.own_bytes,
                 needs_void=self._needs_void,
                 awaits_rows=self._has_halted or bool(self._rows.awaited),

@@ -237,7 +237,7 @@ class DiskRecovery:
             return 0
         return saved.unsynced if saved.epoch == view.epoch else self._voting.replicas.target
 
-    def news(self) -> DiskNews:
+    def news(self, usable_bytes: int) -> DiskNews:
         """Return the journal's state for this node's announcements."""
         saved = self._ledger.saved.state
         supersedes = saved.replicas.supersedes()
@@ -249,6 +249,7 @@ class DiskRecovery:
             is_saving=self.replicas.saved().supersedes() != supersedes,
             has_saved=saved.boots != NOT_SAVED,
             holds_up_change=bool(self.unsaved_for_target) and not self._voting.unsynced,
+            usable_bytes=usable_bytes,
         )
 
     # ------------------------------------------------------------------ peer announcements

@@ -18,7 +18,7 @@ import attrs
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.messages.transfer import WarmBits, WarmBitsHeard
 from cluster.core.owners.local_replicas import bitmap
-from cluster.core.owners.memory_sizes import MemorySizes
+from cluster.core.owners.memory_sizes import UNLIMITED_BYTES, MemorySizes
 from cluster.core.owners.voting_replicas import PulledFrom, VotingReplicas, VotingRule, bits_of
 from cluster.core.replicator.recovery.announcer import Announcer
 from cluster.core.replicator.recovery.awaited_rows import AwaitedRows
@@ -85,6 +85,8 @@ class Recovery:
         settings = coordinator.settings
         self.sizes: Final = MemorySizes(settings.node_id, settings.memory_max)
         self._is_undersized = False
+        self.is_disk_outvoted = True
+        """See `memory_sizes`. Without a ring, nothing may be evicted for the disk."""
         self.counters: Final = RecoveryCounters()
         self.clock_trust: Final = ClockTrust(voting, coordinator, has_disk=journal is not None)
         self.disk: Final = (
@@ -204,6 +206,13 @@ class Recovery:
             self.compare_sizes()
         self._tell_memory_limit()
 
+    def follow_disk(self, disk_bytes: int) -> None:
+        """Update `MemorySizes.disk_bytes`."""
+        if disk_bytes != self.sizes.disk_bytes:
+            self.sizes.disk_bytes = disk_bytes
+            self.announcer.note_change()
+            self.compare_sizes()
+
     @property
     def has_trimmed_replicas(self) -> bool:
         """Whether any trimmed replicas still await a decision; see `JournalLedger.trimmed`."""
@@ -225,6 +234,7 @@ class Recovery:
         reachable = self._coordinator.routes.reachable()
         self.sizes.follow_peers(self._view, reachable, self._coordinator.time.now)
         self._is_undersized = self.sizes.is_undersized(self._view)
+        self.is_disk_outvoted = self.sizes.is_disk_outvoted(self._view)
         self._coordinator.protected_room.peer_bytes_max = self.sizes.peer_bytes_max(self._view)
         self._tell_memory_limit()
         if self._journal is not None and not self._is_undersized:
@@ -322,6 +332,10 @@ class Recovery:
         """Discard replicas that a peer supersedes, and target replicas with writes that it lost."""
         news = next(iter(message.disk), None)
         disk.hear(sender, boot, news)
+        disk_bytes = UNLIMITED_BYTES if news is None else news.usable_bytes
+        if disk_bytes != self.sizes.peer_disks.get(sender, UNLIMITED_BYTES):
+            self.sizes.peer_disks[sender] = disk_bytes
+            self.compare_sizes()
         self._discard_superseded()
         view = self._view
         is_about_change = view is not None and view.is_changing and message.epoch == view.epoch

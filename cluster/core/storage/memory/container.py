@@ -56,13 +56,13 @@ class ContainerLimit(MemoryLimit):
             self._proven_bytes = max(self._proven_bytes, held)
         refilled = min(self._proven_bytes, held + min(step, spare.free_bytes // 2))
         if spare.free_bytes < step:
-            self.bytes_max = 0
+            self.memory_max = 0
         else:
-            self.bytes_max = max(refilled, held + records_within(spare.above_reserve))
-        self.hard_max = max(self.bytes_max, held + spare.free_bytes // 2)
+            self.memory_max = max(refilled, held + records_within(spare.above_reserve))
+        self._memory_hard_max = max(self.memory_max, held + spare.free_bytes // 2)
+        self._set_limits()
 
-    def why_full(self, grows: int = 0) -> str:  # noqa: ARG002 - no write waits here
-        """Return the message for a refused write. The caller prefixes the node's name."""
+    def _why_no_memory(self, grows: int) -> str:  # noqa: ARG002 - no write waits here
         spare = self._spare
         return (
             f"is about to run out of memory ({max(spare.free_bytes, 0) // MIB} MiB free; "

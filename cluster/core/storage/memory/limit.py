@@ -25,11 +25,14 @@ long as it is full. If it may evict, it frees memory afterwards.
 An undersized node (`owners.memory_sizes`) lets the other owners decide how much the cluster holds:
 it evicts nothing and never tells a leader that it is full. In return, it enforces `hard_max` for
 everything, including rows and reserved and pulled records.
+
+A disk that is nearly full lowers the limits for records (`DiskLimit`). Leaders apply its limit for
+rows themselves, since that needs a majority of the owners.
 """
 
 from collections.abc import Sequence
 from math import inf
-from typing import Final
+from typing import Final, NamedTuple
 
 from cluster.core.messages.operations import Origin
 from cluster.core.reserved_keys import PREFIX
@@ -82,12 +85,34 @@ class NoRoomError(CoreError):
     """Raised when records from another owner would make the table exceed its limit."""
 
 
+class DiskLimit(NamedTuple):
+    """The limit that a node's disk sets for its records; see `journal.disk_budget`."""
+
+    room_bytes: int
+    """How many more bytes of records fit; negative if there are too many."""
+    needed_bytes: int
+    usable_bytes: int
+
+
+def why_disk_is_full(needed_bytes: int, usable_bytes: int) -> str:
+    """Return the message for a write that a disk has no room for, without the node's name."""
+    return (
+        f"has no room on its disk (its data needs {needed_bytes:,} bytes there, including "
+        f"compaction, and {usable_bytes:,} are available): delete data, free space on that disk, "
+        "or enlarge it"
+    )
+
+
 class MemoryLimit:
     """The memory limits of one node's table."""
 
     __slots__ = (
         "_behind_until",
+        "_disk",
+        "_disk_max",
+        "_is_disk_exhausted",
         "_is_eviction_allowed",
+        "_memory_hard_max",
         "_most_records",
         "_refusals_noticed",
         "_table",
@@ -101,6 +126,7 @@ class MemoryLimit:
         "is_blocked",
         "is_undersized",
         "kept_for_resend",
+        "memory_max",
         "refusals",
         "wanted",
         "wanted_by_registers",
@@ -119,10 +145,12 @@ class MemoryLimit:
             refusals: counts the refused writes. By default, a new counter is created.
         """
         self._table: Final = table
-        self.resize(bytes_max)
         self._is_eviction_allowed: Final = evicts
-        self.is_undersized = False
+        self.is_undersized = self._is_disk_exhausted = False
         self.evicts = evicts
+        self._disk: DiskLimit | None = None
+        self._disk_max = 0
+        self.resize(bytes_max)
         self.can_make_room = evicts
         """False if the node may not evict, or is above `bytes_max` and finds nothing to evict."""
         self.is_blocked = False
@@ -146,8 +174,29 @@ class MemoryLimit:
     def resize(self, bytes_max: int) -> None:
         """Set the limits. A `--memory-max` derived from the container's limit may change."""
         assert bytes_max > 0, "without a limit there is no need for a room"
+        self.memory_max = bytes_max
+        """What `bytes_max` is unless the disk lowers it."""
+        self._memory_hard_max = bytes_max * HARD_PERMILLE // PERMILLE
+        self._set_limits()
+
+    def follow_disk(self, disk: DiskLimit | None) -> None:
+        """Apply the limit of the disk, or remove it. Evictions cannot free an exhausted disk."""
+        self._disk, self._is_disk_exhausted = disk, disk is not None and not disk.usable_bytes
+        if disk is not None:
+            self._disk_max = max(self.held_bytes + disk.room_bytes, 1)
+        self._set_limits()
+
+    def _set_limits(self) -> None:
+        evicts = self._is_eviction_allowed and not (self.is_undersized or self._is_disk_exhausted)
+        if evicts != self.evicts:
+            self.evicts = self.can_make_room = evicts
+            self.kept_for_resend = 0
+        bytes_max, self.hard_max = self.memory_max, self._memory_hard_max
+        if self._disk is not None and self._disk_max < bytes_max:
+            bytes_max = self._disk_max
+            if evicts:  # otherwise, `bytes_max` already stops the clients
+                self.hard_max = bytes_max * HARD_PERMILLE // PERMILLE
         self.bytes_max = bytes_max
-        self.hard_max = bytes_max * HARD_PERMILLE // PERMILLE
         self.begins_max = bytes_max * BEGINS_PERMILLE // PERMILLE
         """The size above which a node that evicts queues client writes (see `backlog`)."""
         self.high_max = bytes_max * HIGH_PERMILLE // PERMILLE
@@ -156,14 +205,13 @@ class MemoryLimit:
     def count_waste(self, resident_bytes: int) -> None:
         """Update `wasted` from the process's resident memory."""
         self._most_records = max(self._most_records, len(self._table))
-        self.wasted = wasted_bytes(self.bytes_max, resident_bytes, self._most_records)
+        self.wasted = wasted_bytes(self.memory_max, resident_bytes, self._most_records)
 
     def set_undersized(self, is_undersized: bool) -> None:
         """Enable or disable the rules for an undersized node."""
         if is_undersized != self.is_undersized:
             self.is_undersized = is_undersized
-            self.evicts = self.can_make_room = self._is_eviction_allowed and not is_undersized
-            self.kept_for_resend = 0
+            self._set_limits()
 
     def stays_behind(self, now: float) -> bool:
         """Whether this node is undersized and has recently refused records.
@@ -210,6 +258,8 @@ class MemoryLimit:
         if keys and keys[0].startswith(PREFIX) and all(key.startswith(PREFIX) for key in keys):
             return self.has_room_for_needed(keys, records)
         is_strict = origin == Origin.CLIENT and not self.evicts
+        if is_strict and self._is_disk_exhausted:  # an overwrite takes space there too
+            return all(map(_adds_no_data, table.peek_many(keys), records)) or self._refuse()
         limit = self.bytes_max - self.wasted if is_strict else self.hard_max
         growth_max = (
             sum(map(len, keys)) + sum(map(len, records)) + RECORD_OVERHEAD_BYTES * len(keys)
@@ -238,8 +288,8 @@ class MemoryLimit:
     def row_bytes_max(self) -> int:
         """The size of the rows above which the node is full, whatever else it can evict."""
         if not self.evicts:
-            return self.bytes_max
-        return max(self.bytes_max - self._table.protected_bytes, 0) * ROWS_PERMILLE // PERMILLE
+            return self.memory_max
+        return max(self.memory_max - self._table.protected_bytes, 0) * ROWS_PERMILLE // PERMILLE
 
     def has_room_for_rows(self) -> bool:
         """Whether ordered databases may grow. Rows cannot wait, so eviction starts at once."""
@@ -247,7 +297,7 @@ class MemoryLimit:
         if self.evicts and table.row_bytes > self.row_bytes_max:
             return False
         held = table.held_bytes
-        if held <= self.bytes_max or self.is_undersized:
+        if held <= self.memory_max or self.is_undersized:
             return True
         if self.can_make_room:
             self.kept_for_resend = max(self.kept_for_resend, self.bytes_max - self.begins_max)
@@ -256,7 +306,7 @@ class MemoryLimit:
     def has_room_for_imported_rows(self) -> bool:
         """Whether an import may add rows. A backup includes what workers wrote to a full node."""
         # A `ContainerLimit` raises `hard_max` for as long as any memory is free.
-        return self._table.held_bytes <= self.bytes_max * HARD_PERMILLE // PERMILLE
+        return self._table.held_bytes <= self.memory_max * HARD_PERMILLE // PERMILLE
 
     def refuses_rows(self) -> bool:
         """Whether this node is undersized and has no room for more rows. A refusal is counted."""
@@ -275,7 +325,7 @@ class MemoryLimit:
             kept_bytes = table.row_bytes + table.protected_bytes
         else:
             kept_bytes = table.held_bytes - table.page_bytes
-        return self.bytes_max - kept_bytes
+        return self.memory_max - kept_bytes
 
     def admit(self, keys: Sequence[bytes], records: Sequence[bytes]) -> Sequence[int]:
         """Admit client writes at a node that may not evict, and return the admitted positions.
@@ -283,6 +333,9 @@ class MemoryLimit:
         Each write must fit together with the earlier ones in the batch, and with all other admitted
         writes that are not in the table yet.
         """
+        if self._is_disk_exhausted:
+            self._refuse()
+            return ()
         table = self._table
         grows = self._table.growth(keys, records)
         if grows <= 0 or self.held_bytes + self.begun + grows <= self.bytes_max:
@@ -302,12 +355,22 @@ class MemoryLimit:
         self.refusals.value += 1
         return False
 
+    @property
+    def disk_shortage(self) -> str:
+        """Like `why_full` if the disk sets the limit; otherwise empty."""
+        if self._disk is None or self.bytes_max == self.memory_max:
+            return ""
+        return why_disk_is_full(self._disk.needed_bytes, self._disk.usable_bytes)
+
     def why_full(self, grows: int = 0) -> str:
         """Return the message for a refused write. The caller prefixes the node's name.
 
         Args:
             grows: how many bytes the write would have added, or 0 if unknown.
         """
+        return self.disk_shortage or self._why_no_memory(grows)
+
+    def _why_no_memory(self, grows: int) -> str:
         full = f"is full ({self.held_bytes:,} of {self.bytes_max:,} bytes used)"
         if self.is_undersized:
             return (

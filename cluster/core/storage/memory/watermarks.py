@@ -103,6 +103,11 @@ class Watermarks:
         self.lacking = 0
         """A bitmap of the partitions in which this node lacks records that other owners hold."""
 
+    @property
+    def saved_bytes(self) -> int:
+        """The most space that the watermarks take in a journal."""
+        return READING_BYTES * len(self._readings) if self.highest else 0
+
     def raise_for(self, key: bytes, record: bytes) -> None:
         """Raise the key's watermark to cover an eviction marker that is being dropped."""
         if key.startswith(PREFIX):

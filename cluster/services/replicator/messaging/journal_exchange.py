@@ -10,6 +10,7 @@ from typing import Final, Never
 import attrs
 
 from actors import Context, Ref, TraceLog
+from cluster.core.journal.disk_space import DiskUse
 from cluster.core.journal.flushes import (
     BeginTurn,
     ChangesSaved,
@@ -47,6 +48,7 @@ class JournalExchange:
         trace: TraceLog,
         *,
         on_saved: Callable[[], None],
+        on_disk: Callable[[DiskUse], None],
         send_released: Callable[[Context[Never], ReplyBatch, float], None],
     ) -> None:
         """Start without a pending request.
@@ -58,6 +60,7 @@ class JournalExchange:
             time: the time of the current batch.
             trace: the node's trace.
             on_saved: called once the ledger has recorded a save, before any reply is sent.
+            on_disk: called with the last measurement of the disk, at each report and flush.
             send_released: sends released replies. Its last argument is `ChangesSaved.disk_s`.
         """
         self._answers: Final = answers
@@ -72,6 +75,8 @@ class JournalExchange:
         self._overdue_at = 0.0
         """When to look for held replies that are overdue."""
         self._on_saved: Final = on_saved
+        self._on_disk: Final = on_disk
+        self._disk = DiskUse()
         self._send_released: Final = send_released
         self._open_question: _OpenQuestion | None = None
 
@@ -98,8 +103,12 @@ class JournalExchange:
     def keep_question(self, ctx: Context[Never], question: JournalQuestion) -> None:
         """Defer a request until the batch ends, so that the journal never sees a partial batch."""
         self._open_question = _OpenQuestion(question, ctx.message_id)
-        if isinstance(question, BeginTurn) and question.saved is not None:
-            self.on_saved(ctx, question.saved)
+        if isinstance(question, BeginTurn):
+            self._disk = question.disk
+            if question.saved is None:
+                self._on_disk(self._disk)
+            else:
+                self.on_saved(ctx, question.saved)
 
     def answer_question(self, ctx: Context[JournalAnswerDue]) -> None:
         """Answer the journal's pending request, if any. If the answer is not due, set a timer."""
@@ -131,6 +140,7 @@ class JournalExchange:
     def on_saved(self, ctx: Context[Never], report: ChangesSaved) -> None:
         """Record a completed save, and send the replies that waited for it."""
         self._ledger.note_saved(report)
+        self._on_disk(self._disk)
         self._on_saved()
         for batch in self._held.release(report.flush):
             self._send_released(ctx, batch, report.disk_s)

@@ -40,6 +40,7 @@ class Journal:
             self.held,
             self.time,
             TraceLog("n1", prefix=0),
+            on_disk=lambda _: None,
             on_saved=lambda: self.events.append("saved"),
             send_released=lambda _ctx, batch, _disk_s: self.events.append(batch.rounds),
         )
