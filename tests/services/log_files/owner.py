@@ -189,6 +189,14 @@ async def _break(disk, fault, duration_s):
     end()
 
 
+def before_each_access(files, check):
+    async def checked_wait(**options):
+        check()
+        await wait(**options)
+
+    wait, files._wait = files._wait, checked_wait
+
+
 async def live(disk, seed, lives=3, steps=60):
     """Run through random events and power cuts, and try a power cut after each disk access."""
     rng = random.Random(seed)

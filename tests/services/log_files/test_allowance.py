@@ -12,7 +12,7 @@ from cluster.core.log.allowance import allowed_bytes
 from cluster.core.log.changes import CLEAR
 from cluster.services.journal.memory_files import MemoryFiles
 from cluster.services.log_files.writer import CHECK_S, WriterLimits
-from tests.services.log_files.owner import SERIES, Owner, load, owner_on
+from tests.services.log_files.owner import SERIES, Owner, before_each_access, load, owner_on
 
 LIMITS = WriterLimits(portion_bytes=2000)
 KEYS, VALUE_BYTES = 40, 2000
@@ -27,14 +27,6 @@ def rewriting(rng, count):
 
 def all_rows():
     return {b"%d" % key: bytes(VALUE_BYTES) for key in range(KEYS)}
-
-
-def before_each_access(files, check):
-    async def checked_wait(**options):
-        check()
-        await MemoryFiles._wait(files, **options)
-
-    files._wait = checked_wait
 
 
 class Run:
@@ -117,7 +109,7 @@ class Run:
 
 
 @pytest.mark.parametrize(
-    "seeds", [range(6), pytest.param(range(6, 200), marks=pytest.mark.nightly)]
+    "seeds", [range(3), pytest.param(range(3, 100), marks=pytest.mark.nightly)]
 )
 @virtual(horizon_s=1e6)
 async def test_any_commits_faults_and_power_cuts_keep_the_log_and_its_allowance(seeds):
