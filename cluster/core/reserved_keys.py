@@ -52,6 +52,12 @@ def register_key(database: int) -> bytes:
     return PREFIX + b"%d:head" % database
 
 
+EVENT_SETTING_KEY: Final = PREFIX + b"events"
+"""The register that holds what CONFIG SET has said about keyspace events."""
+REGISTER_KEYS: Final = frozenset((*map(register_key, DATABASES), EVENT_SETTING_KEY))
+"""The reserved keys that are never deleted."""
+
+
 def database_of(key: bytes) -> int | None:
     """Return the database of the cache port that a key belongs to, or None for a script."""
     found = OTHER_DATABASE.match(key)

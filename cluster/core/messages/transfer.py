@@ -151,6 +151,8 @@ class WarmBits:
         evicts: whether the sender evicts at `memory_bytes`.
         awaits_rows: whether the sender waits for the rows of an ordered database.
         ordered_caches: the databases of the sender's `--resp-ordered-evict`.
+        register_votes: a bitmap of the recovering partitions in which the sender votes on the
+            registers of ordered databases.
     """
 
     version: int
@@ -165,6 +167,7 @@ class WarmBits:
     evicts: bool = False
     awaits_rows: bool = False
     ordered_caches: list[int] = attrs.field(factory=list)
+    register_votes: bytes = b""
 
 
 @attrs.frozen

@@ -25,6 +25,7 @@ from cluster.core.messages.operations import sum_of
 from cluster.core.owners.joint_quorum import JointQuorum
 from cluster.core.owners.known_boots import KnownBoots
 from cluster.core.owners.voting_replicas import bits_of
+from cluster.core.reserved_keys import REGISTER_KEYS
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import VOID_PREFIX
 from cluster.core.types import BootId, Level, NodeId, hash_of, is_fence
@@ -84,6 +85,10 @@ class Routes:
         self._by_owners: dict[tuple[NodeId, ...], Route] = {}
         self._recovering: dict[NodeId, int] = {}
         """A bitmap of the recovering partitions of each node that has any."""
+        self._register_votes: dict[NodeId, int] = {}
+        """Those of these partitions in which the node nevertheless votes on `REGISTER_KEYS`."""
+        self._register_groups: dict[bytes, int] = {}
+        """The group of each of those keys, while there are such votes."""
         self.groups: Sequence[int] = ()
         """The group number of each partition. Partitions in a group have the same owners, and the
         same recovering owners."""
@@ -202,7 +207,7 @@ class Routes:
             self.route(at).recovering for at in self.groups_of(keys)
         )
 
-    def set_recovering(self, node: NodeId, bits: int) -> None:
+    def set_recovering(self, node: NodeId, bits: int, register_votes: int = 0) -> None:
         """Replace the set of partitions that a node is recovering.
 
         This splits the ring's groups. A group number keeps its meaning until no partition is
@@ -211,10 +216,12 @@ class Routes:
         Args:
             node: the node.
             bits: the partitions, as a bitmap.
+            register_votes: see `VotingReplicas`.
         """
         before = self._recovering.get(node, 0)
-        if bits == before:
+        if bits == before and register_votes == self._register_votes.get(node, 0):
             return
+        self._register_votes[node] = register_votes
         self.recovering_changes += 1
         if bits:
             self._recovering[node] = bits
@@ -230,6 +237,7 @@ class Routes:
         """Reset to the ring's groups, and split them again if any owner is recovering."""
         self._refined = []
         self._refined_numbers = {}
+        self._register_groups = {}
         view = self.view
         if view is not None:
             self.groups = view.groups
@@ -253,12 +261,27 @@ class Routes:
             for node in view.owner_sets[base][0]:
                 if node in bitmaps and bitmaps[node][byte] >> bit & 1:
                     recovering += (node,)
-            if recovering and (base, recovering) not in self._refined_numbers:
-                self._refined_numbers[base, recovering] = len(view.owner_sets) + len(self._refined)
-                self._refined.append((base, recovering))
-            groups[partition] = self._refined_numbers[base, recovering] if recovering else base
+            groups[partition] = self._group_of(base, recovering)
         self.groups = groups
+        self._register_groups = {}
+        for key in sorted(REGISTER_KEYS) if any(self._register_votes.values()) else ():
+            partition = view.partition_of(key)
+            base = view.groups[partition]
+            recovering = tuple(
+                node
+                for node in view.owner_sets[base][0]
+                if (self.recovering_of(node) & ~self._register_votes.get(node, 0)) >> partition & 1
+            )
+            self._register_groups[key] = self._group_of(base, recovering)
         self.group_count = len(view.owner_sets) + len(self._refined)
+
+    def _group_of(self, base: int, recovering: tuple[NodeId, ...]) -> int:
+        """Return the number for a group of the ring with these recovering owners."""
+        assert self.view is not None, "groups are of a ring"
+        if recovering and (base, recovering) not in self._refined_numbers:
+            self._refined_numbers[base, recovering] = len(self.view.owner_sets) + len(self._refined)
+            self._refined.append((base, recovering))
+        return self._refined_numbers[base, recovering] if recovering else base
 
     def is_current(self, node: NodeId, boot: BootId) -> bool:
         """Return whether an answer from the given boot still counts."""
@@ -289,9 +312,13 @@ class Routes:
         if self.group_count == 1:
             return _ONLY_GROUP_ONE_KEY if len(keys) == 1 else {0: range(len(keys))}
         groups, shift = self.groups, view.shift
+        found: dict[int, list[int]] = {}
+        if self._register_groups and REGISTER_KEYS.issuperset(keys):
+            for index, key in enumerate(keys):
+                found.setdefault(self._register_groups[key], []).append(index)
+            return found
         if len(keys) == 1:
             return {groups[hash_of(keys[0]) >> shift]: (0,)}
-        found: dict[int, list[int]] = {}
         for index, key in enumerate(keys):
             found.setdefault(groups[hash_of(key) >> shift], []).append(index)
         return found
@@ -306,6 +333,8 @@ class Routes:
     def of_key(self, key: bytes) -> Route:
         """Return the route to a key's owners."""
         assert self.view is not None, "no request is routed before a ring is in force"
+        if self._register_groups and key in REGISTER_KEYS:
+            return self.route(self._register_groups[key])
         return self.route(self.groups[hash_of(key) >> self.view.shift])
 
     def owners_of(self, keys: Iterable[bytes]) -> list[tuple[NodeId, ...]]:

@@ -72,6 +72,7 @@ import attrs
 from cluster.core.messages.operations import NonVoting
 from cluster.core.messages.replicas import DiskReport, ReplicaState
 from cluster.core.owners.local_replicas import Replicas, begin, bitmap, carry_over
+from cluster.core.reserved_keys import REGISTER_KEYS
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import FIRST_EPOCH
 from cluster.core.types import BootId, NodeId, hash_of, partition_shift
@@ -161,6 +162,8 @@ class VotingReplicas:
         """The replicas that have lost none of the writes that they acknowledged, as a bitmap."""
         self.returning = 0
         """The recovering replicas that have acknowledged nothing, because this node was void."""
+        self.register_votes = 0
+        """The recovering replicas that vote on `REGISTER_KEYS`, as a bitmap; see `majority`."""
         self.lost = 0
         """Number of replicas that were completed despite a possible loss of data."""
         self._view: RingView | None = None
@@ -217,6 +220,7 @@ class VotingReplicas:
             if was_confirmed and view.table_number == before.table_number:
                 self.returning |= replicas.current & ~self._replicas.current
         self.returning &= ~dropped
+        self.register_votes = 0
         self.remembered = self.remembered & ~dropped | self.returning
         self._set(replicas)
         self._heard.clear()
@@ -265,18 +269,24 @@ class VotingReplicas:
         shift = self._shift
         return bits != 0 and any(bits >> (hash_of(key) >> shift) & 1 for key in keys)
 
+    def _lacks_vote(self, bits: int, keys: Iterable[bytes]) -> bool:
+        """Like `any_of` for non-voting replicas, but without the registers on which they vote."""
+        if votes := self.register_votes:
+            keys = [x for x in keys if not (x in REGISTER_KEYS and self.any_of(votes, [x]))]
+        return self.any_of(bits, keys)
+
     def non_voting_in(self, keys: Iterable[bytes]) -> int:
         """Return the `NonVoting` flags for this node's answers about these keys."""
         if not self.confirmed:
             return NonVoting.CURRENT | NonVoting.TARGET
-        return NonVoting.CURRENT if self.any_of(self.non_voting_bits, keys) else 0
+        return NonVoting.CURRENT if self._lacks_vote(self.non_voting_bits, keys) else 0
 
     def answers(self, keys: Iterable[bytes]) -> bool:
         """Return whether this node's answers about these keys count in at least one table."""
         lacking = (
             self.non_voting_bits & ~self._replicas.target if self.confirmed else self._replicas.held
         )
-        return not self.any_of(lacking, keys)
+        return not self._lacks_vote(lacking, keys)
 
     # ------------------------------------------------------------------ judging pulls
 
@@ -321,6 +331,7 @@ class VotingReplicas:
         replicas = self._replicas
         self.remembered &= ~partitions
         self.returning &= ~partitions
+        self.register_votes &= ~partitions
         self._set(attrs.evolve(replicas, unpulled=replicas.unpulled | partitions & replicas.moving))
 
     def _complete_replica(
@@ -382,6 +393,7 @@ class VotingReplicas:
     def _set(self, replicas: Replicas) -> None:
         self._replicas = replicas
         self.returning &= replicas.recovering
+        self.register_votes &= replicas.recovering
         self.recovering_bits, self.recovering_count = (
             replicas.recovering,
             replicas.recovering.bit_count(),

@@ -62,7 +62,7 @@ class Announcements:
         """The latest version that contains more than a progress update for a ring change."""
         self.bits = 0
         """The bitmap of recovering partitions in the latest version."""
-        self._unsynced = self._epoch = 0
+        self._unsynced = self._epoch = self._register_votes = 0
         self._disk: DiskNews | None = None
         self._memory_bytes = 0
         self._needs_void = self._awaits_rows = False
@@ -101,6 +101,7 @@ class Announcements:
         *,
         needs_void: bool = False,
         awaits_rows: bool = False,
+        register_votes: int = 0,
     ) -> None:
         """Set this node's state. If it has changed, schedule an announcement to all peers.
 
@@ -114,6 +115,7 @@ class Announcements:
             memory_bytes: this node's memory size; see `memory_sizes`.
             needs_void: see `WarmBits`.
             awaits_rows: see `WarmBits`.
+            register_votes: see `WarmBits`.
         """
         before = (
             self.bits,
@@ -125,6 +127,7 @@ class Announcements:
             self._awaits_rows,
         )
         is_same = (bits, boots, epoch, disk, memory_bytes, needs_void, awaits_rows) == before
+        is_same &= register_votes == self._register_votes
         if is_same and unsynced == self._unsynced:
             return
         self._version += 1
@@ -137,7 +140,7 @@ class Announcements:
         self.bits, self._boots = bits, boots
         self._unsynced, self._epoch, self._disk = unsynced, epoch, disk
         self._memory_bytes, self._needs_void = memory_bytes, needs_void
-        self._awaits_rows = awaits_rows
+        self._awaits_rows, self._register_votes = awaits_rows, register_votes
         for node, peer in self._peers.items():
             if peer.is_up:
                 self.behind[node] = peer
@@ -191,6 +194,7 @@ class Announcements:
             evicts=self._evicts,
             awaits_rows=self._awaits_rows,
             ordered_caches=[*self._ordered_caches],
+            register_votes=bitmap_of(self._register_votes),
         )
 
     def on_heard(self, node: NodeId, boot: BootId, message: WarmBitsHeard) -> None:

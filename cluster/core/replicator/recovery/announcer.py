@@ -105,6 +105,7 @@ class Announcer:
                 memory_bytes=self._sizes.own_bytes,
                 needs_void=self._needs_void,
                 awaits_rows=self._has_halted or bool(self._rows.awaited),
+                register_votes=self._voting.register_votes,
             )
             self._informed = self._announcements.informed()
         self._is_peer_behind = bool(self._announcements.behind)

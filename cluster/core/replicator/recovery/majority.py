@@ -21,6 +21,11 @@ docs/protocol/full-stop.md defines the terms. With W as a majority of the owners
    owners up to the lowest of these fences.
 
 `tests/core/replicator/recovery/full_stop_model.py` models these steps.
+
+A replica that has to wait may already vote on the registers of ordered databases
+(`keeps_registers`). These are saved before every answer, so no doubt applies to them, and without
+doubts a majority of whole replicas passes step 2. Only promises can have been forgotten, as without
+an `--fsync-interval`, and the replica likewise refuses all earlier ballots.
 """
 
 from collections.abc import Collection, Mapping
@@ -124,6 +129,12 @@ def decide(
     if unfenced := tuple((node, boots[node]) for node in voters if fences[node] <= boots[node]):
         return MustWait(unfenced)
     return MayVote(is_lossy=True, supersedes=tuple((node, fences[node]) for node in voters))
+
+
+def keeps_registers(node: NodeId, present: Mapping[NodeId, PresentOwner], owners: int) -> bool:
+    """Whether a node's replica may vote on `REGISTER_KEYS`, whatever `decide` says."""
+    whole = [name for name, each in present.items() if each.replica.is_whole]
+    return node in whole and len(whole) >= quorum(owners)
 
 
 def _reports_of_absence(

@@ -61,7 +61,9 @@ class PeerNews:
         if is_new:
             self._latest[sender] = (boot, message.version)
             self.needs_void[sender] = message.needs_void
-            self._coordinator.set_recovering(sender, int.from_bytes(message.warming, "little"))
+            recovering = int.from_bytes(message.warming, "little")
+            register_votes = int.from_bytes(message.register_votes, "little") & recovering
+            self._coordinator.set_recovering(sender, recovering, register_votes)
         # After a confirmation, the peer assumes that this node knows all the announced boots.
         return HeardNews(is_new=is_new, may_confirm=believes_boots)
 

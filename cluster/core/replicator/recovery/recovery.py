@@ -282,9 +282,10 @@ class Recovery:
         Pages from a node that has since restarted do not count.
         """
         verdicts: list[ReplicaVerdict] = []
+        register_votes = self._voting.register_votes
         if self._view is not None and self._voting.confirmed:
             verdicts = self.judge.decide(self._view, pulled)
-        if any(each.rule is not None for each in verdicts):
+        if any(each.rule for each in verdicts) or register_votes != self._voting.register_votes:
             self._publish_replicas()
         still_wanted = self._voting.recovering_bits | self._voting.unsynced
         if not still_wanted:
@@ -401,7 +402,9 @@ class Recovery:
         overwritten.non_voting = voting.non_voting_bits
         overwritten.begin_again(bits_of(new_votes), self._coordinator.clock.last)
         routes = self._coordinator.routes
-        self._coordinator.set_recovering(routes.node_id, voting.recovering_bits)
+        self._coordinator.set_recovering(
+            routes.node_id, voting.recovering_bits, voting.register_votes
+        )
         routes.confirmed = voting.confirmed
         routes.closed = voting.refusing_bits
         if isinstance(self._table, EvictingTable):

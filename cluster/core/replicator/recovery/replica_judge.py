@@ -17,9 +17,11 @@ from cluster.core.replicator.recovery.majority import (
     PossibleLoss,
     PresentOwner,
     doubt_since_ms,
+    keeps_registers,
     superseded_by,
 )
 from cluster.core.replicator.requests.coordinator import Coordinator
+from cluster.core.reserved_keys import REGISTER_KEYS
 from cluster.core.ring.ring import RingView
 from cluster.core.storage.clock import ballot
 from cluster.core.types import (
@@ -132,7 +134,26 @@ class ReplicaJudge:
         has_records_from_disk = self._was_restored or ceiling != 0
         if lacked_voting_quorum and has_records_from_disk:
             self._refuse_earlier_ballots(partition)
+        elif self._regains_registers(view, disk, partition, present):
+            self._refuse_earlier_ballots(partition)
+            self._voting.register_votes |= 1 << partition
         return ReplicaVerdict(partition, rule, is_put_off=_has(disk.unsaved_votes, partition))
+
+    def _regains_registers(
+        self,
+        view: RingView,
+        disk: DiskRecovery,
+        partition: int,
+        present: Mapping[NodeId, PresentOwner],
+    ) -> bool:
+        """Whether a replica that still has no vote begins to vote on the registers in it."""
+        waiting = self._voting.recovering_bits & ~self._voting.register_votes & disk.replicas.loaded
+        return (
+            disk.replicas.has_waited
+            and _has(waiting, partition)
+            and self._voting.any_of(1 << partition, REGISTER_KEYS)
+            and keeps_registers(self._routes.node_id, present, len(view.rows[partition]))
+        )
 
     def _complete_on_disk(
         self,

@@ -782,11 +782,11 @@ class Coordinator:
         """Apply open rounds locally, now that this node accepts writes for its new partitions."""
         self._apply_own(self._parts.writes.offered_to_own_replica())
 
-    def set_recovering(self, node: NodeId, bits: int) -> None:
+    def set_recovering(self, node: NodeId, bits: int, register_votes: int = 0) -> None:
         """Record the bitmap of partitions that this node or a peer is recovering."""
         # Do not flush here. After a ring change, rounds must not start until the routes know which
         # local replicas are recovering.
-        self.routes.set_recovering(node, bits)
+        self.routes.set_recovering(node, bits, register_votes)
         if node != self.settings.node_id:
             self._parts.writes.recovered(node)
 

@@ -6,15 +6,12 @@ from cluster.core.log.flows import Flow
 from cluster.core.log.register_store import checked
 from cluster.core.log.scheduler import FlowScheduler
 from cluster.core.messages.operations import Atomic, AtomicKind, Read
-from cluster.core.reserved_keys import PREFIX
+from cluster.core.reserved_keys import EVENT_SETTING_KEY
 from cluster.core.storage import record as rec
 from cluster.core.types import Level
 from cluster.redis.core.commands.calls import body_of_calls
 from cluster.redis.core.event_setting import EventSetting, bits_of, setting_in
 from cluster.redis.core.ordered.runtime.host import OrderedHost
-
-EVENT_SETTING_KEY: Final = PREFIX + b"events"
-"""The register that holds what CONFIG SET has said about keyspace events."""
 
 
 class EventSettingStore:
