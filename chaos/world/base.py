@@ -30,11 +30,11 @@ from chaos.history.violation import NO_CRASH, Violation
 from chaos.world.names import Names, NoNodes, Selection, needs_nodes, select
 from chaos.world.traces import RunTraces
 from cluster.client import Cache, Near
+from cluster.client.control.answers import ask_any_release
 from cluster.client.methods.arguments import TIMEOUT_S_DEFAULT
 from cluster.core.values import Consistency
 from cluster.errors import ClusterError, Unavailable
 from cluster.net.simulation.fault_rules import FaultRule
-from cluster.services.asking import ask_any_release
 from cluster.services.replicator.memory_manager import PAGE_MAX
 
 Stop = Callable[[], None]

@@ -6,7 +6,7 @@ the address that it advertises to others. Some machines cannot dial that, for in
 """
 
 import base64
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from math import inf
@@ -16,6 +16,7 @@ import attrs
 import trio
 
 from cluster.cli.shell import Shell
+from cluster.client.control.answers import ask_any_release
 from cluster.client.control.link import OtherNode
 from cluster.client.machine.in_flight.explain import is_silence
 from cluster.errors import (
@@ -179,6 +180,8 @@ class Question:
         sent_s = self._shell.wall_s()
         start = trio.current_time()
         ask = partial(ask_member, self._shell, member, self._topic, **self._arguments)
+        if self._topic == "status":  # else each member would ask all others
+            ask = partial(_ask_locally, ask)
         try:
             body = await ask_or_partial(self._topic, ask)
         except ClusterError as error:
@@ -190,6 +193,10 @@ class Question:
             answer = Answer.of(member, self._topic, body, sent_s, took_s)
         self._answers[member.id] = answer
         self._arrived.send_nowait(answer)
+
+
+async def _ask_locally(ask: Callable[..., Awaitable[Any]], **more: int) -> Any:
+    return await ask_any_release(partial(ask, **more), local=1)
 
 
 async def find_ring(shell: Shell, **arguments: str) -> Any:

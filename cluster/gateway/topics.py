@@ -83,7 +83,7 @@ _CHANGE: Final = (
     _FORCE,
 )
 
-_PARTIAL: Final = _whole("partial", "1: omit what stalled actors would have to supply", 0, 1)
+_PARTIAL: Final = _whole("partial", "1: omit what stalled actors or other nodes would supply", 0, 1)
 
 ONE_KEY: Final = _key("the key, percent-encoded")
 ARGUMENTS: Final[Mapping[str, tuple[Parameter, ...]]] = {

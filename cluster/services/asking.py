@@ -1,7 +1,6 @@
-"""Sends requests to local actors and other nodes. Failures are of the public error types."""
+"""Sends requests to local actors and translates failures into public error types."""
 
-from collections.abc import Awaitable, Callable
-from typing import Any, Final
+from typing import Final
 
 from actors import Askable, AskError, AskFailed, AskRefused, AskTimeout, Ref
 from cluster.core.types import CoreError
@@ -35,11 +34,3 @@ async def ask[M, R](actor: Ref[M], request: Askable[M, R], timeout_s: float) -> 
     except AskError as error:
         raise InternalError(str(error)) from error
     return answer
-
-
-async def ask_any_release(ask_node: Callable[..., Awaitable[Any]], **arguments: int) -> Any:
-    """Ask a control topic with these arguments, or without them if the node does not know them."""
-    try:
-        return await ask_node(**arguments)
-    except InvalidValue:  # it runs release 0.11.0
-        return await ask_node()

@@ -4,11 +4,12 @@ A full node takes every cache key, and evicts others for it. So the number of wr
 tell whether a backup has fit. The owners are asked for their counts before and after the import.
 """
 
+from functools import partial
 from typing import Final
 
 import attrs
 
-from cluster.client.control.answers import partitions_of, replicas_per_key
+from cluster.client.control.answers import ask_any_release, partitions_of, replicas_per_key
 from cluster.client.control.key_listing import Control
 from cluster.client.control.owner_poll import OwnerPoll
 from cluster.core.values import quorum
@@ -89,7 +90,7 @@ class EvictionWatch:
         counts = dict[str, _OwnerCounts]()
 
         async def ask(owner: str) -> None:
-            status = await self._control("status", node=owner)
+            status = await ask_any_release(partial(self._control, "status", node=owner), local=1)
             metrics = (await self._control("stats", node=owner))["metrics"]
             series = [
                 each for name in _EVICTED if name in metrics for each in metrics[name]["series"]

@@ -382,7 +382,7 @@ async def _import_file(
         importer = await _importer(shell, cache, arguments)
         if (
             is_lines
-            and _needs_ordered(arguments, await retry(partial(cache.control, "status")))
+            and _needs_ordered(arguments, await retry(partial(cache.control, "status", partial=1)))
             and has_undeclared_keys(data, importer.value_max, importer.wall_ms, arguments.prefix)
         ):
             raise ConfigError(
@@ -422,7 +422,7 @@ async def _import_redis(shell: Shell, arguments: argparse.Namespace) -> int:
     port = PortKind.ORDERED if arguments.ordered and not is_named else PortKind.ALL
     retry = retrying(shell.output.remark)
     async with _connected(shell) as cache, linked(url) as link:
-        status = await cache.control("status")
+        status = await cache.control("status", partial=1)
         # Database 0 is how the keys of Django's Redis backend are moved to ours.
         is_chosen = arguments.ordered or arguments.database in {0, *DATABASES}
         if not is_chosen and _needs_ordered(arguments, status):
@@ -633,7 +633,7 @@ async def _restore(shell: Shell, arguments: argparse.Namespace) -> int:
 async def _store_restored(
     shell: Shell, arguments: argparse.Namespace, found: RestoredRecords
 ) -> Imported:
-    _, status = await first_answer(shell, "status", {})
+    _, status = await first_answer(shell, "status", {"partial": "1"})
     if found.cluster not in {"", status["cluster"]}:
         raise ConfigError(
             f"restore: the records belong to cluster {found.cluster}, but this is "

@@ -460,7 +460,7 @@ async def _row(node: NodeProcess, trust: Trust | None) -> list[str]:
     head = [node.id, node.ws, node.http, str(node.pid) if node.running else ""]
     try:
         body: Any = await ask_node(
-            *(node.ws, "status", {}, QUESTION_TIMEOUT_S),
+            *(node.ws, "status", {"local": 1}, QUESTION_TIMEOUT_S),
             trust=trust,
             token=os.environ.get("HYPERCACHE_TOKEN"),
         )

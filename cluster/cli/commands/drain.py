@@ -41,7 +41,7 @@ def add_commands(commands: Commands) -> None:
 async def _drain(shell: Shell, arguments: argparse.Namespace) -> int:
     member = member_named(await _find_members(shell, arguments.node), arguments.node, "drain")
     try:
-        boot = (await ask_member(shell, member, "status"))["boot"]
+        boot = (await ask_member(shell, member, "status", partial=1))["boot"]
     except (Unavailable, Timeout) as error:
         if member.state != ALIVE and _is_refused(error):
             return _print_ended(shell, member, "had already stopped")
@@ -121,7 +121,7 @@ async def _wait_for_exit(shell: Shell, member: SurveyedMember, boot: int) -> Non
     with trio.move_on_after(STOPPED_WITHIN_S):
         while True:
             try:
-                if (await ask_member(shell, member, "status"))["boot"] != boot:
+                if (await ask_member(shell, member, "status", partial=1))["boot"] != boot:
                     return
                 last_seen = "it still runs"
             except ClusterError as error:

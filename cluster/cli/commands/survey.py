@@ -4,9 +4,12 @@ import argparse
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
+import attrs
+
 from cluster.cli.asking import (
     EACH_BY_ITSELF,
     ask_all,
+    ask_member,
     bytes_argument,
     find_members,
     find_ring,
@@ -20,6 +23,7 @@ from cluster.cli.exits import DONE, UNAVAILABLE
 from cluster.cli.parsing import Commands, checked
 from cluster.cli.shell import Shell
 from cluster.cli.terminal.quoting import quoted_key, unquoted, unquoted_prefix
+from cluster.core.membership.restart import NOT_ASKED, with_verdict
 from cluster.core.reserved_keys import database_label, split_name
 from cluster.core.ring.waiting import (
     STALLED_ADVICE,
@@ -29,6 +33,7 @@ from cluster.core.ring.waiting import (
     waiting_advice,
     waiting_text,
 )
+from cluster.errors import ClusterError
 from cluster.management.active_faults import fault_text, merged
 from cluster.management.diagnosis.answers import (
     Answer,
@@ -98,7 +103,7 @@ def add_commands(commands: Commands) -> None:
 
 
 async def _status(shell: Shell, arguments: argparse.Namespace) -> int:
-    answers = await ask_all(shell, await find_members(shell), "status")
+    answers = await _with_verdicts(shell, await ask_all(shell, await find_members(shell), "status"))
     holder = holder_of_ordered(answers)
     ordered = None
     if holder:
@@ -120,6 +125,24 @@ async def _status(shell: Shell, arguments: argparse.Namespace) -> int:
     if any(answer.body and answer.body.get("role") == "coordinator" for answer in answers):
         await _remark_on_idle_nodes(shell, arguments)
     return DONE if any(answer.body for answer in answers) else UNAVAILABLE
+
+
+async def _with_verdicts(shell: Shell, answers: list[Answer]) -> list[Answer]:
+    """Let one node find out for all of them whether they are safe to restart."""
+    asker = next(
+        (x.member for x in answers if x.body and x.body["unsafe_reason"] == NOT_ASKED), None
+    )
+    if asker is None:
+        return answers
+    try:
+        status = await ask_member(shell, asker, "status")
+    except ClusterError as error:
+        shell.output.remark(f"cannot tell which nodes are safe to restart: {error}")
+        return answers
+    needed = status["needed"] or {asker.id: status["unsafe_reason"]}
+    return [
+        attrs.evolve(x, body=x.body and with_verdict(x.member.id, x.body, needed)) for x in answers
+    ]
 
 
 def _silent_node_json(answer: Answer) -> dict[str, Any]:

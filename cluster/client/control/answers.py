@@ -1,10 +1,11 @@
 """Parses answers to control requests from nodes of any release."""
 
 import base64
-from collections.abc import Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from typing import Any
 
 from cluster.core.values import quorum
+from cluster.errors import InvalidValue
 
 
 def partitions_of(ring: Mapping[str, Any]) -> int:
@@ -35,3 +36,11 @@ def bytes_of(shown: Any) -> bytes:
     if isinstance(shown, dict) and list(shown) == ["b64"] and isinstance(shown["b64"], str):
         return base64.b64decode(shown["b64"], validate=True)
     raise ValueError("neither a string nor an object with b64")
+
+
+async def ask_any_release(ask_node: Callable[..., Awaitable[Any]], **arguments: int) -> Any:
+    """Ask a control topic with these arguments, or without them if the node does not know them."""
+    try:
+        return await ask_node(**arguments)
+    except InvalidValue:  # it runs release 0.11.0
+        return await ask_node()

@@ -238,7 +238,7 @@ class TargetsAsker:
         with trio.move_on_after(max(0.0, timeout_s - RELAY_AFTER_S)):
             for target in list(self._answered)[:RELAYS_MAX]:
                 with suppress(ClusterError):  # the caller reports why the member's address failed
-                    await self._ask(target, "status", {"member": node_id}, timeout_s)
+                    await self._ask(target, "status", {"member": node_id, "partial": 1}, timeout_s)
                     return target
         return None
 

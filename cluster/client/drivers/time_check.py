@@ -68,7 +68,10 @@ async def _clock_of(
     A member without a connection is asked through another node.
     """
     deadline = min(until, driver.now() + ANSWER_S)
-    node, arguments = (member, {}) if is_connected else (None, {"member": member})
+    node = member if is_connected else None
+    arguments: dict[str, str | int] = (
+        {"partial": 1} if is_connected else {"partial": 1, "member": member}
+    )
     operation = ControlOperation(Level.ONE, deadline, [b"control"], "status", arguments, node)
     await driver.run(operation)
     status = operation.outcomes[0]

@@ -16,7 +16,7 @@ has returned and recovered its replicas. If possible, restart it after the chang
 
 from collections.abc import Collection, Mapping
 from itertools import combinations, permutations
-from typing import Final
+from typing import Any, Final
 
 import attrs
 
@@ -33,6 +33,8 @@ SAVED_REPLICA: Final = "it holds the only copy of keys, which are unavailable un
 TWO_REPLICAS: Final = "keys have two copies, and are unavailable at QUORUM until it is back"
 LASTING: Final = (ONLY_REPLICA, SAVED_REPLICA, TWO_REPLICAS)
 """Reasons that waiting cannot resolve. They are listed first."""
+NOT_ASKED: Final = "the other owners were not asked"
+"""The reason in a local status, if the node knows of no obstacle itself; see `with_verdict`."""
 
 
 @attrs.frozen
@@ -50,6 +52,9 @@ class OwnerFitness:
     logs: Mapping[int, str] = attrs.field(factory=dict)
     unreached: frozenset[NodeId] = frozenset()
     is_full: bool = False
+
+
+_FIT: Final = OwnerFitness()
 
 
 def known_fitness(
@@ -118,23 +123,40 @@ def obstacles(
     return found
 
 
+def needed_members(view: RingView, fitness: Mapping[NodeId, OwnerFitness]) -> dict[NodeId, str]:
+    """Return for each member why the others cannot do without it; empty if they can."""
+    return {each.id: "; ".join(_missing(each.id, view, fitness)) for each in view.members}
+
+
+def with_verdict(
+    node: NodeId, status: dict[str, Any], needed: Mapping[NodeId, str]
+) -> dict[str, Any]:
+    """Complete a node's local status with the result of `needed_members`."""
+    if node not in needed or status.get("unsafe_reason") not in ("", NOT_ASKED):
+        return status
+    return status | {"safe_to_restart": not needed[node], "unsafe_reason": needed[node]}
+
+
 def _missing(node: NodeId, view: RingView, fitness: Mapping[NodeId, OwnerFitness]) -> list[str]:
     """List the reasons why the node's replicas are needed."""
     replicas = len(view.table.rows[0])
     if replicas == 1:
         return [ONLY_REPLICA]
+    found = [TWO_REPLICAS] if replicas - 1 < view.quorum_size else []
+    if all(each == _FIT for each in fitness.values()):
+        return found  # fast path for the common case
     troubles = {name: each.trouble for name, each in fitness.items()}
-    found = set[str]()
+    lacking = set[str]()
     for owners in view.table.group_sets:
         if node in owners:
-            found |= _lacking(
+            lacking |= _lacking(
                 node, [x.removeprefix(VOID_PREFIX) for x in owners], fitness, troubles
             )
     for database in {number for each in fitness.values() for number in each.logs}:
         if node in (keepers := owners_in(view, database).current):
             of_log = {x: troubles[x] or fitness[x].logs.get(database, "") for x in keepers}
-            found |= _lacking(node, keepers, fitness, of_log)
-    return ([TWO_REPLICAS] if replicas - 1 < view.quorum_size else []) + sorted(found)
+            lacking |= _lacking(node, keepers, fitness, of_log)
+    return found + sorted(lacking)
 
 
 def _lacking(

@@ -20,7 +20,13 @@ from cluster.config.redis_ports import PortKind
 from cluster.core.failure_detector.members import ObservedState
 from cluster.core.identity.identity import UNRESTRICTED, Identity
 from cluster.core.journal.ledger import BEHIND_S
-from cluster.core.membership.restart import LASTING, known_fitness, obstacles
+from cluster.core.membership.restart import (
+    LASTING,
+    NOT_ASKED,
+    known_fitness,
+    needed_members,
+    obstacles,
+)
 from cluster.core.messages.operations import FailureDetail
 from cluster.core.owners.availability import is_cut_off
 from cluster.core.ring.placement.limits import PLACEMENT_VERSION
@@ -55,7 +61,7 @@ from cluster.management.control.large_writes import large_writes_topic
 from cluster.management.control.live_topics import LiveTopics, client_family, scraped_clients
 from cluster.management.control.node_reports import ANSWER_SHARE
 from cluster.management.control.overview import Overview
-from cluster.management.control.owner_fitness import NOT_ASKED, ask_fitness
+from cluster.management.control.owner_fitness import ask_fitness
 from cluster.management.control.record_topics import RecordTopics
 from cluster.management.control.ring_bodies import ring_head
 from cluster.management.control.ring_topics import RingTopics
@@ -537,7 +543,8 @@ class ControlApi(ControlAccess):
         `protected_bytes_max`; above half of that, `largest_state` says where it is.
         `disk` is None without `--data-dir`. `loss` is a `PossibleLoss`, or None.
         The `trouble` of a disk says why it holds up answers, and is empty if it does not.
-        For `safe_to_restart`, the node asks the other owners. With `local`, it is never true.
+        For `safe_to_restart`, an owner asks the others, except with `local` or `partial`. If it
+        has asked, `needed` says for each member why the others cannot do without it, if so.
         """
         refs, skipped = self._node.refs, self._skipped(given)
         body = self._process_status()
@@ -569,7 +576,7 @@ class ControlApi(ControlAccess):
             if body["disk"] and recovery is not None:
                 body["disk"]["trouble"] = recovery.disk_trouble
         reason = f"no answer from its actor {', '.join(skipped)}"
-        unsafe = [reason]
+        unsafe, needed = [reason], dict[str, str]()
         if ring is not None and members is not None and recovery is not None:
             reason = self._why_not_ready(ring, recovery, silent)
         body |= {
@@ -578,14 +585,15 @@ class ControlApi(ControlAccess):
             "ending": self._drain.ending or self.events.over,
         }
         if ring is not None and members is not None and recovery is not None and not skipped:
-            is_local = bool(given.whole("local", default=0, low=0, high=1))
-            unsafe = await self._unsafe_reason(
+            is_local = any(given.whole(x, default=0, low=0, high=1) for x in ("local", "partial"))
+            unsafe, needed = await self._unsafe_reason(
                 ring.view, members, recovery, body, timeout_s, is_local=is_local
             )
         return body | {
             "safe_to_restart": not unsafe,
             "unsafe_reason": "; ".join(unsafe),
             "unsafe_lasts": bool(unsafe) and all(each in LASTING for each in unsafe),
+            "needed": needed,
             "wall_ms": self._node.environment.machine_ms(),
         }
 
@@ -748,8 +756,8 @@ class ControlApi(ControlAccess):
         timeout_s: float,
         *,
         is_local: bool,
-    ) -> list[str]:
-        """Why this node is not safe to restart; empty if it is.
+    ) -> tuple[list[str], dict[str, str]]:
+        """Why this node is not safe to restart, if so, and `needed`.
 
         It asks the other owners only if it knows of no obstacle itself. `status` is its own.
         """
@@ -763,7 +771,7 @@ class ControlApi(ControlAccess):
             disk_failure="" if disk is None else _disk_trouble(disk, self._config.fsync_interval_s),
         )
         if view is None or view.member(node.node_id) is None:
-            return judge({})
+            return judge({}), {}
         known = known_fitness(
             view,
             {each.id for each in members if each.state == STATE_ALIVE},
@@ -772,10 +780,9 @@ class ControlApi(ControlAccess):
             node.environment.wall_ms(),
         )
         if (found := judge(known)) or is_local:
-            return found or [NOT_ASKED]
-        return judge(
-            await ask_fitness(node, view, members, known, status, ANSWER_SHARE * timeout_s)
-        )
+            return found or [NOT_ASKED], {}
+        fitness = await ask_fitness(node, view, members, known, status, ANSWER_SHARE * timeout_s)
+        return judge(fitness), needed_members(view, fitness)
 
     def _role(self, ring: RingStatus) -> str:
         """`owner` if it owns partitions, `coordinator` if it owns none, `none` without a ring.

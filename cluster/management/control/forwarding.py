@@ -10,6 +10,7 @@ from typing import Any, Final, TypeAlias
 
 import attrs
 
+from cluster.client.control.answers import ask_any_release
 from cluster.client.control.link import ask_node, is_stranger
 from cluster.core.failure_detector.members import ObservedState
 from cluster.core.identity.identity import Identity, Scope
@@ -19,7 +20,7 @@ from cluster.gateway.access.permissions import Keys, permission_of_topic
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.topics import ROWS_DEFAULT, ROWS_MAX
 from cluster.net.dial_causes import DialCause, cause_of
-from cluster.services.asking import ask, ask_any_release
+from cluster.services.asking import ask
 from cluster.services.messages.link import GetIntroduction
 from cluster.services.messages.peers import STATE_ALIVE, GetMembers
 from cluster.services.node_context import NodeContext

@@ -16,8 +16,7 @@ import trio
 
 from cluster.client.control.answers import replicas_per_key
 from cluster.core.identity.identity import Scope
-from cluster.core.membership.restart import obstacles
-from cluster.core.ring.ring import RingView
+from cluster.core.membership.restart import needed_members, with_verdict
 from cluster.core.telemetry.history import (
     SAMPLES_MAX,
     STEP_S,
@@ -33,7 +32,7 @@ from cluster.gateway.topics import Topic
 from cluster.management.active_faults import merged
 from cluster.management.control.forwarding import AnswerTopic, ask_member
 from cluster.management.control.member_health import health_of
-from cluster.management.control.owner_fitness import NOT_ASKED, reported_fitness
+from cluster.management.control.owner_fitness import reported_fitness
 from cluster.management.diagnosis.actor_checks import problem_text
 from cluster.management.diagnosis.answers import (
     ALIVE,
@@ -174,9 +173,12 @@ class Overview:
             row_of(row, answer, samples[row["id"]], ring)
             for row, answer in zip(members, reports, strict=True)
         ]
-        if not is_stalled:
-            view = (await ask(self._node.refs.ring_keeper, GetRing(), timeout_s)).view
-            rows = _with_safety(rows, reports, view)
+        if not is_stalled and (
+            view := (await ask(self._node.refs.ring_keeper, GetRing(), timeout_s)).view
+        ):
+            bodies = {each.member.id: each.body for each in reports if each.body is not None}
+            needed = needed_members(view, reported_fitness(view, bodies))
+            rows = [with_verdict(row["id"], row, needed) for row in rows]
         joining = ring["change"]["join"] if ring["change"] else ()
         rows = [row | {"health": health_of(row, is_joining=row["id"] in joining)} for row in rows]
         survey = survey_of(reports, ordered, samples, partitions, self._node.node_id)
@@ -338,21 +340,6 @@ def _load_fields(samples: Sequence[Sample]) -> dict[str, float | None]:
         "wait_p99_s": load.wait_p99_s,
         "shed_per_s": load.shed_per_s,
     }
-
-
-def _with_safety(
-    rows: list[dict[str, Any]], reports: Sequence[Answer], view: RingView | None
-) -> list[dict[str, Any]]:
-    """Decide from the reports whether the nodes that know of no obstacle are safe to restart."""
-    if view is None:
-        return rows
-    fitness = reported_fitness(view, {x.member.id: x.body for x in reports if x.body is not None})
-
-    def judged(row: dict[str, Any]) -> dict[str, Any]:
-        reason = "; ".join(obstacles(row["id"], view, fitness, {}))
-        return row | {"safe_to_restart": not reason, "unsafe_reason": reason}
-
-    return [judged(row) if row.get("unsafe_reason") in ("", NOT_ASKED) else row for row in rows]
 
 
 def _answers_to(reports: Sequence[Answer], topic: str) -> list[Answer]:

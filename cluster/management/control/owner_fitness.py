@@ -6,6 +6,7 @@ from typing import Any, Final
 
 import trio
 
+from cluster.client.control.answers import ask_any_release
 from cluster.core.membership.restart import OwnerFitness
 from cluster.core.reserved_keys import database_label
 from cluster.core.ring.ring import RingView
@@ -14,12 +15,9 @@ from cluster.errors import ClusterError
 from cluster.gateway.topics import NUMBER_MAX
 from cluster.management.control.forwarding import ask_member
 from cluster.management.control.node_reports import silence_text
-from cluster.services.asking import ask_any_release
 from cluster.services.messages.peers import STATE_ALIVE, Members
 from cluster.services.node_context import NodeContext
 
-NOT_ASKED: Final = "the other owners were not asked"
-"""Why a node is not called safe to restart in a status that has only what the node itself knows."""
 LAG_S_MAX: Final = 1.0
 """An owner that is further behind its leader could not take part in the next commit."""
 

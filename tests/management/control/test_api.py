@@ -55,6 +55,7 @@ async def test_status():
             "too_small": False,
             "unsafe_reason": "n3 cannot be reached; it keeps hints for n2, n3",
             "unsafe_lasts": False,
+            "needed": {},
             "ending": False,
             "role": "owner",
             "silent": [],

@@ -1,6 +1,7 @@
 """A node is safe to restart if and only if the other owners could commit without it now."""
 
 import errno
+import json
 import math
 from unittest.mock import patch
 
@@ -12,6 +13,7 @@ from cluster.core.log.replica import LogReplica
 from cluster.errors import Unavailable
 from cluster.gateway import topics
 from cluster.management.control import owner_fitness
+from tests.cli.backups.test_backup import run
 from tests.cluster.ring.test_ordered_rows import DISKS
 from tests.management.test_ordered_logs import led_by_n1
 from tests.redis.port.ordered.kit import actor_of, ask, ordered
@@ -64,7 +66,7 @@ async def test_an_owner_that_cannot_save_one_log_does_not_count():
 
 
 @virtual()
-async def test_an_owner_that_lags_does_not_count_in_the_console_either():
+async def test_an_owner_that_lags_does_not_count_in_the_console_or_the_table():
     async with ordered(**DISKS) as (cluster, connect):
         link, _, third = await led_by_n1(cluster, connect)
         with patch.object(actor_of(cluster, third)._core.replicas[16], "accept", lambda _: None):
@@ -73,6 +75,10 @@ async def test_an_owner_that_lags_does_not_count_in_the_console_either():
             await assert_only_safe(cluster, third, "is behind")
             rows = (await cluster.ask("n2", "overview"))["nodes"]
             assert [each["id"] for each in rows if each["safe_to_restart"]] == [third]
+            with patch.object(owner_fitness, "ask_member", wraps=owner_fitness.ask_member) as asked:
+                rows = json.loads((await run(cluster, "status", "--json")).out)["nodes"]
+            assert [each["node"] for each in rows if each["safe_to_restart"]] == [third]
+            assert asked.call_count == 2, "one node asks for all"
         await trio.sleep(2)
         assert await reasons(cluster) == {}
 

@@ -16,6 +16,7 @@ from typing import Any, Final
 import attrs
 import trio
 
+from cluster.client.control.answers import ask_any_release
 from cluster.config.redis_ports import PortKind
 from cluster.core.storage.integers import INTEGER_MAX, INTEGER_MIN
 from cluster.core.values import quorum
@@ -26,7 +27,7 @@ from cluster.redis.port.client import RespClient
 from cluster.redis.port.cluster_queries import ClusterQueries
 from cluster.redis.port.command_log import RUNNING
 from cluster.redis.port.reports.refusals import RefusalLog
-from cluster.services.asking import ask, ask_any_release
+from cluster.services.asking import ask
 from cluster.services.messages.ring_keeper import GetRing
 from cluster.services.node_context import NodeContext
 

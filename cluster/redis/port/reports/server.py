@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
+from cluster.client.control.answers import ask_any_release
 from cluster.config import Config
 from cluster.config.redis_ports import PortKind
 from cluster.core.owners.availability import is_cut_off
@@ -27,7 +28,7 @@ from cluster.redis.port.command_log import SLOWLOG_MAX, CommandLog
 from cluster.redis.port.port import RespStream
 from cluster.redis.port.reports.activity import Activity
 from cluster.redis.port.reports.refusals import RefusalLog
-from cluster.services.asking import ask, ask_any_release
+from cluster.services.asking import ask
 from cluster.services.messages.peers import STATE_ALIVE, GetMembers
 
 SETTINGS: Final[Mapping[str, str]] = {
