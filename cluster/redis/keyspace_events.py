@@ -6,6 +6,8 @@ A subscriber gets every event in order, or loses its connection:
 * The last commit leaves no gap. So a node with subscribers reads the heads of all databases, which
   name their last commits with events. It cuts them off if it stays behind, or cannot read these.
 * A database that does not follow the setting is told to. If that fails, they are cut off, too.
+
+Each of these concerns only the subscribers that may listen to that database.
 """
 
 from collections.abc import Mapping, Sequence
@@ -16,7 +18,8 @@ from typing import Final
 import trio
 
 from cluster.config.redis_ports import PortKind
-from cluster.core.reserved_keys import database_label
+from cluster.core.globs import fixed_prefix
+from cluster.core.reserved_keys import DATABASES, database_label
 from cluster.errors import ClusterError, Unavailable
 from cluster.redis.channels import ChannelListener, Channels
 from cluster.redis.core.commands.answers import OK, encoded
@@ -138,7 +141,7 @@ class KeyspaceEvents:
         chain = self._chains.setdefault(database, EventChain())
         link = chain.add(committed.previous, committed.mark)
         if link is ChainLink.AFTER_GAP:
-            self._cut_off_all("missed")
+            self._cut_off_from([database], "missed")
         if link is not ChainLink.NEXT:
             return
         for start in range(0, len(committed.events), DELIVERED_AT_ONCE):
@@ -149,7 +152,7 @@ class KeyspaceEvents:
     def deliver(self, database: int, events: Sequence[KeyEvent] | None) -> None:
         """Tell the subscribers about events. None means that some were dropped."""
         if events is None:
-            self._cut_off_all("missed")
+            self._cut_off_from([database], "missed")
         for port in dict.fromkeys(self.subscribers.values()):
             for event in events or ():
                 self._deliver(database, event, port)
@@ -186,19 +189,19 @@ class KeyspaceEvents:
     async def _check(self) -> None:
         """Cut off the subscribers if the heads show that events may be missing; see the module."""
         survey = await self._survey()
-        if survey is None:
+        if survey is None or survey.unreadable:
             await trio.sleep(LATE_S)
             survey = await self._survey()
+        if self._were_on:
+            self._cut_off_from(survey.unreadable if survey else DATABASES, "unreadable")
         if survey is None:
-            if self._were_on:
-                self._cut_off_all("unreadable")
             return
         await self._catch_up(survey.marks)
-        try:
-            for database in survey.outdated:
+        for database in survey.outdated:
+            try:
                 await self._let_load_setting(database, ANSWER_S)
-        except ClusterError:
-            self._cut_off_all("not_sent")
+            except ClusterError:
+                self._cut_off_from([database], "not_sent")
 
     async def _survey(self) -> EventSurvey | None:
         """Read the state of all databases; None if that fails."""
@@ -206,7 +209,8 @@ class KeyspaceEvents:
             survey = await ask(ordered_ref(self._node), SurveyEvents(), ANSWER_S)
         except ClusterError:
             return None
-        self._were_on = survey.is_on
+        if survey.is_on is not None:
+            self._were_on = survey.is_on
         return survey
 
     async def _catch_up(self, marks: Mapping[int, int]) -> None:
@@ -219,7 +223,7 @@ class KeyspaceEvents:
     def _give_up(self, marks: Mapping[int, int]) -> None:
         """Go on from these marks. Subscribers are cut off if events up to them have not come."""
         for database in self._behind(marks):
-            self._cut_off_all("missed")
+            self._cut_off_from([database], "missed")
             self._chains[database].skip_to(marks[database])
         self._checked_at = trio.current_time()
 
@@ -231,8 +235,17 @@ class KeyspaceEvents:
             if mark not in self._chains.setdefault(database, EventChain())
         ]
 
-    def _cut_off_all(self, reason: str) -> None:
-        for listener in self.subscribers:
-            if not listener.why_cut_off:
+    def _cut_off_from(self, databases: Sequence[int], reason: str) -> None:
+        for listener, port in self.subscribers.items():
+            numbers = [port.databases.index(each) for each in databases if each in port.databases]
+            if not listener.why_cut_off and any(_may_hear(listener, each) for each in numbers):
                 self._cut_off.labels(reason).add()
                 listener.cut_off(WHY_CUT_OFF[reason])
+
+
+def _may_hear(listener: ChannelListener, number: int) -> bool:
+    """Whether a subscription can match a channel of the database with this number at its port."""
+    heads = b"__keyspace@%d__:" % number, b"__keyevent@%d__:" % number
+    starts = [*map(fixed_prefix, listener.patterns)]
+    is_wider = any(head.startswith(start) for head in heads for start in starts)
+    return is_wider or any(each.startswith(heads) for each in (*listener.channels, *starts))

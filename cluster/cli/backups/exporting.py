@@ -6,7 +6,7 @@ If the only disk of some keys has failed, they are taken from memory instead; se
 """
 
 from collections.abc import AsyncGenerator
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from functools import partial
 from typing import Final
 
@@ -23,11 +23,13 @@ from cluster.client.control.key_listing import Control, KeyListing, ListedPage
 from cluster.client.control.owner_poll import OwnerPoll
 from cluster.core.journal.frames import Damage, Stored
 from cluster.core.key_limits import LISTED_KEYS_MAX
+from cluster.core.reserved_keys import DATABASES
 from cluster.core.storage.record import has_value, is_client_lease
 from cluster.core.types import KEY_BYTES_MAX
-from cluster.errors import ClusterError, ConfigError, Forbidden
+from cluster.errors import ClusterError, ConfigError, Forbidden, TransientError
 from cluster.gateway.own_client import ClientStore
 from cluster.management.exports.export_file import PART_BYTES, ExportPart, check_start, parts_of
+from cluster.redis.core.ordered.pieces import name_of
 
 KEYS_FIRST: Final = 16
 """Keys that are read first, while it is unknown how large values are."""
@@ -126,17 +128,40 @@ class Exporter:
         if await retry(partial(needs_rescue, self._control, remark)):
             await self._rescue(Rescue(self._control, self._prefix, retry, remark))
             return
-        await retry(self._check_access)
-        if not place.end:
+        if any(self._prefix.startswith(name_of(each, b"")) for each in DATABASES):
+            await self._copy_namesakes(show)
+        else:
+            await retry(self._check_access)
+            if not place.end:
+                self._begin()
+            await self._copy_all(show, retry)
+        await self._end(ordered_parts(self._control, self._prefix, retry, remark))
+
+    async def _copy_namesakes(self, show: Show) -> None:
+        """Write the ordinary keys that are named like those of the one ordered database wanted.
+
+        Hardly any exist, and finding them needs all partitions, so the export can do without.
+        """
+        with suppress(TransientError):  # only a refusal counts
+            await self._check_access()
+        if not self.place.end:
             self._begin()
+        try:
+            await self._copy_all(show, lambda step: step())
+        except TransientError as error:
+            self._shell.output.remark(
+                f"exporting only the ordered database; other keys cannot be listed now: {error}"
+            )
+
+    async def _copy_all(self, show: Show, retry: Retry) -> None:
+        """Write the ordinary keys, from where an earlier run has stopped."""
         page = None
-        if place.cursor is not None:
-            page = await retry(partial(self._list, place.cursor))
+        if self.place.cursor is not None:
+            page = await retry(partial(self._list, self.place.cursor))
         while page is not None:
             next_page = await self._copy_and_list(page, retry)
             show(page.partitions, page.partitions - page.partition, "")
             page = next_page
-        await self._end(ordered_parts(self._control, self._prefix, retry, remark))
 
     async def _rescue(self, rescue: Rescue) -> None:
         """Write the whole file from the nodes' memory."""

@@ -81,16 +81,25 @@ class DatabaseStore:
         return checked((yield request))
 
 
-def recent_registrations(scheduler: FlowScheduler, host: LogHost) -> Flow[dict[int, Registration]]:
-    """Read the registers of all used databases, as a rule with one request."""
+type Registrations = dict[int, Registration | StoreFailedError]
+"""By database: its register, or why that cannot be read. Those known to be unused are left out."""
+
+
+def recent_registrations(scheduler: FlowScheduler, host: LogHost) -> Flow[Registrations]:
+    """Read all registers, as a rule with one request; raises `StoreFailedError` if all fail."""
     request_id, deadline = scheduler.new_request()
     keys = [*map(register_key, DATABASES)]
-    reply = checked_read((yield Read(request_id, Level.QUORUM, deadline, keys)))
-    left_out = [DATABASES[each.index] for each in reply.failures]
-    found = dict[int, Registration]()
+    reply = yield Read(request_id, Level.QUORUM, deadline, keys)
+    if isinstance(reply, Refused) or len(reply.failures) == len(keys):
+        checked(reply)
+    failures = {DATABASES[each.index]: each for each in reply.failures}
+    found: Registrations = {}
     for database, record in zip(DATABASES, reply.records, strict=True):
-        if database in left_out:  # the reply had no room for it
+        failure = failures.get(database)
+        if failure and _is_left_out(failure):
             _, found[database] = yield from DatabaseStore(scheduler, host, database).read()
+        elif failure:
+            found[database] = StoreFailedError(failure.message, failure.code)
         elif record:
             found[database] = _registration_in(record)
     return found

@@ -90,7 +90,8 @@ async def scrape(node: NodeContext, asker: Identity, *instead: AnyFamily) -> str
         queues = sorted(each.queues, key=lambda it: it.type == "sorted-set" and not it.waiting)
         seen = [queue.key for queue in queues if Scope.READ in asker.scopes and sees(queue.key)]
         names = {key: key.decode(errors="backslashreplace") for key in seen[:NAMED_MAX]}
-        leader.labels(database).set(int(each.has_leader))
+        if each.queues or each.has_leader or not each.gap:  # else it may never have been used
+            leader.labels(database).set(int(each.has_leader))
         for queue in each.queues:
             lengths.labels(database, names.get(queue.key, "")).add(queue.length)
             waiting.labels(database, names.get(queue.key, "")).add(queue.waiting)

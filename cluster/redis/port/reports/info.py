@@ -207,14 +207,19 @@ class InfoCommand:
         return {f"db{at}": f"keys={counts[at]}" for at in range(DATABASES) if counts[at]} | ordered
 
     async def _ordered(self) -> _Fields:
-        """The lines of the ordered databases; one that cannot be read has none."""
+        """The lines of the ordered databases, and one that names those that cannot be read."""
         fields: _Fields = {}
+        uncounted = list[str]()
         for row in (await self._store.ask("databases", self._node.node_id))["databases"]:
-            if row.get("keys"):
-                number = self._client.port.databases.index(row["database"])
+            number = self._client.port.databases.index(row["database"])
+            if "error" in row:
+                uncounted.append(str(number))
+            elif row["keys"]:
                 line = "keys={keys},expires={expires},avg_ttl={avg_ttl_ms}"
                 line += ",subexpiry={subexpiry}" if row.get("subexpiry") else ""
                 fields[f"db{number}"] = line.format_map(row)
+        if uncounted:
+            fields["hypercache_unreadable_databases"] = " ".join(uncounted)
         return fields
 
     async def _with_expiry(self, keys: Sequence[bytes], wall_ms: int) -> _Fields:
