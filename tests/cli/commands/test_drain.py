@@ -36,7 +36,7 @@ class Node:
             raise error_for(FailureCode.UNAVAILABLE, f"n1 is needed: {self.reason}", detail=detail)
         return {"node": "n1", "ending": True}
 
-    def status(self):
+    def status(self, **_):
         if not self.forced:
             return {"boot": 5}
         self.looks -= 1

@@ -7,7 +7,8 @@ import pytest
 import trio
 
 from actors.testing import virtual
-from chaos.clients.redis.link import RESP_PORTS, RedisLink
+from chaos.clients.redis.link import RedisLink
+from chaos.clients.redis.stream import RESP_PORTS
 from chaos.simulated.watch import behaviour_of
 from cluster.cli.backups import retrying
 from cluster.config.redis_ports import PortKind
@@ -59,9 +60,7 @@ async def test_a_whole_replica_votes_on_the_register_but_not_on_its_neighbours()
         async with cluster.only("n2", timeout=2.0) as cache:
             with pytest.raises(Unavailable, match="recovering: n1"):
                 await cache.get(neighbour)
-        acceptor = behaviour_of(
-            cluster["n1"], "replicator", Replicator
-        )._parts.dispatcher.coordinator.acceptor
+        acceptor = behaviour_of(cluster["n1"], "replicator", Replicator)._coordinator.acceptor
         assert partition in acceptor._floors, "it has forgotten its promises"
 
 
