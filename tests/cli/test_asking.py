@@ -61,7 +61,7 @@ async def test_drain_through_a_forwarded_port():
     world = forwarded()
     boots = iter([5, 5, 6])
     node = world.nodes["localhost:7000"]
-    node["status"] = lambda: status("n1", boot=next(boots))
+    node["status"] = lambda **_: status("n1", boot=next(boots))
     node["drain"] = {"node": "n1", "ending": True}
     assert (await world.run("drain", "n1")).out == b"n1 has stopped\n"
 

@@ -1,7 +1,6 @@
 """Finds out from the reports of the ring members which of them could commit; see `restart`."""
 
 from collections.abc import Mapping
-from operator import itemgetter
 from typing import Any, Final
 
 import trio
@@ -56,23 +55,23 @@ async def ask_fitness(
 
 def reported_fitness(view: RingView, reports: Mapping[NodeId, _Body]) -> dict[NodeId, OwnerFitness]:
     """Return the fitness of all members, given the answers of some nodes to `report`."""
-    ranked = [
-        ((log["term"], log["leader"] == name, log["commits"]), log)
-        for name, report in reports.items()
-        for log in report["status"].get("logs", ())
-        if log["commits"] and not log["is_halted"]
-    ]
-    newest = {log["database"]: log for _, log in sorted(ranked, key=itemgetter(0))}
+    logs = {
+        name: {x["database"]: x for x in each["status"].get("logs", ())}
+        for name, each in reports.items()
+    }
+    databases = {number for held in logs.values() for number, log in held.items() if log["commits"]}
+    by_database = {
+        n: {name: held[n] for name, held in logs.items() if n in held} for n in databases
+    }
     found = {each.id: OwnerFitness(f"{each.id} does not answer") for each in view.members}
     for name in found.keys() & reports.keys():
         status, members = reports[name]["status"], reports[name].get("members", {})
-        logs = {log["database"]: log for log in status.get("logs", ())}
         found[name] = OwnerFitness(
             trouble=_trouble(name, status, view.epoch),
             logs={
                 database: f"database {database_label(database)} {why} at {name}"
-                for database, log in newest.items()
-                if (why := _log_trouble(name, logs.get(database), log))
+                for database, held in by_database.items()
+                if (why := _log_trouble(name, held))
             },
             unreached=frozenset(
                 x["id"] for x in members.get("members", ()) if x["state"] != STATE_ALIVE
@@ -99,15 +98,19 @@ def _trouble(name: NodeId, status: _Body, epoch: int) -> str:
     return ""
 
 
-def _log_trouble(name: NodeId, log: _Body | None, newest: _Body) -> str:
-    """Why a node cannot commit in a database, whose leader, if there is one, reports `newest`."""
-    if log is None or log["is_halted"] or not log["commits"]:
+def _log_trouble(name: NodeId, logs: Mapping[NodeId, _Body]) -> str:
+    """Why a node cannot commit in a database, given what each node reports about that."""
+    running = {node: log for node, log in logs.items() if log["commits"] and not log["is_halted"]}
+    if name not in running:
         return "is incomplete or stopped"
-    if log["disk_failure"]:
-        return f"cannot be saved ({log['disk_failure']})"
-    lag = next((each for each in newest["lags"] if each["node"] == name), None)
-    if lag is None:
-        is_behind = log["commits"] < newest["commits"]
-    else:
-        is_behind = lag["entries"] is None or lag["seconds"] > LAG_S_MAX
-    return "is behind" if is_behind else ""
+    if failure := logs[name]["disk_failure"]:
+        return f"cannot be saved ({failure})"
+    latest = max(
+        running, key=lambda x: (logs[x]["term"], logs[x]["leader"] == x, logs[x]["commits"])
+    )
+    # The reports are from slightly different moments. Reaching the earliest of them is enough.
+    complete = running.keys() & {latest, *logs[latest]["in_sync"]}
+    if logs[name]["commits"] >= min(logs[each]["commits"] for each in complete):
+        return ""
+    lags = (x for x in logs[latest]["lags"] if x["node"] == name and x["entries"] is not None)
+    return "" if any(each["seconds"] <= LAG_S_MAX for each in lags) else "is behind"
