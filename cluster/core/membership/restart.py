@@ -20,7 +20,7 @@ from typing import Any, Final
 
 import attrs
 
-from cluster.core.log.owners import owners_in
+from cluster.core.reserved_keys import register_key
 from cluster.core.ring.plan import change_text
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import VOID_PREFIX, RingMember
@@ -153,7 +153,8 @@ def _missing(node: NodeId, view: RingView, fitness: Mapping[NodeId, OwnerFitness
                 node, [x.removeprefix(VOID_PREFIX) for x in owners], fitness, troubles
             )
     for database in {number for each in fitness.values() for number in each.logs}:
-        if node in (keepers := owners_in(view, database).current):
+        row = view.table.rows[view.partition_of(register_key(database))]
+        if node in (keepers := [x.removeprefix(VOID_PREFIX) for x in row]):
             of_log = {x: troubles[x] or fitness[x].logs.get(database, "") for x in keepers}
             lacking |= _lacking(node, keepers, fitness, of_log)
     return found + sorted(lacking)
