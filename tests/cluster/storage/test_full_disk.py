@@ -1,5 +1,7 @@
 """A full disk is like full memory: new data is refused early, and everything else keeps working."""
 
+import errno
+import os
 from contextlib import asynccontextmanager
 
 import pytest
@@ -183,3 +185,21 @@ async def test_the_reserve_serves_deletes_when_something_else_has_filled_the_dis
         assert cluster.disks["n1"].reserve_bytes
         assert await push_until_refused(link, most=20) == (20, "")
         assert await set_until_refused(cache.set, most=20) == (20, "")
+
+
+@pytest.mark.parametrize("was_used", [False, True])
+@pytest.mark.parametrize("failure", [errno.EIO, errno.EROFS])
+@virtual(horizon_s=100)
+async def test_all_commands_fail_promptly_while_the_only_disk_is_failing(failure, was_used):
+    async with ordered(1, **OPTIONS) as (cluster, connect):
+        link = await connect("n1")
+        if was_used:
+            assert await say(link, "SET key old") == "OK"
+        repair = cluster.break_disk("n1", delay_s=0, failure=failure)
+        for command, limit_s in ("SET key new", 3), ("SET other 1", 0.1), ("GET key", 0.1):
+            with trio.fail_after(limit_s):
+                answer = await say(await connect("n1"), command)
+            assert f"the disk of n1 is failing ({os.strerror(failure)})" in answer.text
+        repair()
+        await trio.sleep(3)
+        assert await say(link, "INCR count") == 1
