@@ -207,6 +207,8 @@ class JournalLedger:
         # A large record counts as several.
         changed_bytes = min(len(unsaved) * unsaved.record_bytes, table_bytes)
         changed = max(len(unsaved), changed_bytes * records // table_bytes)
+        if self.trimmed and first is not None:  # it is from the last boot, and has to wait
+            return False, range(first, first)
         if self.trimmed:
             asked = attrs.evolve(asked, journal_bytes=asked.journal_bytes - self.found.size_bytes)
         if first is None and not is_due(asked, records, table_bytes, changed):

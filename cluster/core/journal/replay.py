@@ -146,8 +146,11 @@ class Replay:
         self.is_whole = True
         self._flush: list[Portion] = []
         """The buffered portions of a flush whose last frame has not been read yet."""
-        self._complete: set[int] = set()
-        """Partitions that were rewritten in the segments read so far, and so need no older ones."""
+        self._complete: dict[int, int] = {}
+        """The partitions that need no older segments, each with the last one that rewrites it."""
+        self._segment = 0
+        self.is_frame_needed = True
+        """Whether the last frame counts even if no further one follows."""
 
     @property
     def boot(self) -> BootId:
@@ -169,7 +172,7 @@ class Replay:
 
         The node ran after any earlier clean shutdown, so only a strict journal remains closed.
         """
-        self._flush = []
+        self._flush, self._segment, self.is_frame_needed = [], head.number, True
         # Keep the first boot and the latest ones, `JOURNAL_BOOTS_MAX` in all.
         first, *others = sorted({*self.boots, *head.boots, head.boot})
         self.boots = [first, *others[1 - JOURNAL_BOOTS_MAX :]]
@@ -199,6 +202,11 @@ class Replay:
         if self.limit is not None:
             self._records = self.limit.end_pass(self._records)
 
+    def last_compaction(self) -> tuple[int, int]:
+        """Return the segment in which it began, or 0, and the first partition that it lacks."""
+        began, count = self._complete.get(0, 0), len(self._records)
+        return began, next((x for x in range(count) if self._complete.get(x, 0) < began), count)
+
     @property
     def needs_another_pass(self) -> bool:
         """Whether `limit` has deferred partitions to another pass. Valid after `end`."""
@@ -208,6 +216,7 @@ class Replay:
         """Buffer the next frame, and apply its flush if this frame completes it."""
         self._flush.append(portion)
         self.ceiling = max(self.ceiling, moment.ceiling)
+        self.is_frame_needed = bool(moment.ceiling) or not moment.goes_on
         if moment.goes_on:
             return
         self.wall_ms, self.is_closed = moment.wall_ms or self.wall_ms, moment.is_last
@@ -257,7 +266,7 @@ class Replay:
         if not 0 <= partition < len(self._records):
             raise InvalidEntryError(f"there is no partition {partition}")
         self._records[partition] = {}
-        self._complete.add(partition)
+        self._complete[partition] = self._segment
         self.watermarks.pop(partition, None)
         if self.limit is not None:
             self.limit.forget(partition)

@@ -12,6 +12,8 @@ import trio
 from cluster.core.journal.disk_space import DiskUse
 from cluster.core.journal.flushes import ChangesSaved
 from cluster.core.journal.frames import (
+    ALLOCATED_BYTES,
+    START,
     JournalFrame,
     NewerFormatError,
     NotASegmentError,
@@ -101,7 +103,12 @@ async def load_journal(
         damaged = await _replay_all(files, numbers, replay, upkeep, check)
         if not replay.needs_another_pass:
             break
+    began, next_partition = replay.last_compaction()
+    if began > numbers[0] and replay.is_whole:  # a new one would need space for a third copy
+        upkeep.again_in, upkeep.again_from = began, next_partition
     try:
+        if not damaged:
+            await _cut_off_incomplete_flush(files, upkeep)
         await rewrite_tail(files, upkeep)
     except OSError as error:  # with a full disk, the node starts, and its journal tries again
         if error.errno not in {errno.ENOSPC, errno.EDQUOT}:
@@ -114,6 +121,14 @@ async def load_journal(
         await trio.lowlevel.checkpoint()
     found = FoundJournal(replay, records, sum(size_bytes for _, size_bytes in sizes))
     return LoadedJournal(found, upkeep, files)
+
+
+async def _cut_off_incomplete_flush(files: JournalFiles, upkeep: Upkeep) -> None:
+    """Free the space of a large flush that a crash has interrupted."""
+    if upkeep.last_bytes and upkeep.sizes[upkeep.last] - upkeep.last_bytes > ALLOCATED_BYTES:
+        with suppress(PermissionError):  # the next compaction deletes a file that is read-only
+            await files.truncate(upkeep.last, upkeep.last_bytes)
+            upkeep.sizes[upkeep.last] = upkeep.last_bytes
 
 
 async def rewrite_tail(files: JournalFiles, upkeep: Upkeep) -> None:
@@ -144,7 +159,7 @@ async def _replay_all(
             upkeep.last = segment.number - 1
         else:
             upkeep.last, upkeep.last_bytes = segment.number, last.end if last else 0
-            upkeep.unproven_from = last.synced if last else None
+            upkeep.unproven_from = _unproven_from(segment, last) if last else None
         if is_damaged:
             damaged.update(numbers[: place + 1])
         if following is not None:
@@ -153,6 +168,11 @@ async def _replay_all(
     if segment.head is None and not replay.is_strict:
         replay.is_closed = False  # the node may have served while its disk took nothing
     return damaged
+
+
+def _unproven_from(segment: Segment, last: JournalFrame) -> int:
+    """Return where to rewrite a segment. A flush proves its name, so it needs no copy then."""
+    return 0 if last == next(frames_in(segment.data)) else max(last.synced, len(START))
 
 
 def _note_gaps(
@@ -240,12 +260,13 @@ def _check_ring(ring: RingSpec | None, replication_factor: int) -> None:
 async def replay_segment(
     segment: Segment, following: Segment | None, replay: Replay
 ) -> tuple[bool, JournalFrame | None]:
-    """Apply a segment. Returns whether anything is damaged, and the last readable frame."""
+    """Apply a segment. Returns whether anything is damaged, and the last frame that counts."""
     # The next segment tells how much of this one was readable when it was begun; None: unknown.
     readable_bytes = (
         None if following is None or following.head is None else following.head.before_bytes
     )
     last: JournalFrame | None = None
+    counted: JournalFrame | None = None
     is_damaged = False
     complete_until: int | None = None
     if segment.head is not None:
@@ -256,6 +277,7 @@ async def replay_segment(
             is_head = index == 0  # `begin` has applied it
             if isinstance(found, JournalFrame) and (is_head or _try_apply(found, replay)):
                 last = found
+                counted = found if replay.is_frame_needed else counted
             else:
                 is_damaged = True
                 replay.damaged()
@@ -274,7 +296,7 @@ async def replay_segment(
     if is_head_lost or is_next_missing:
         is_damaged = True
         replay.damaged()
-    return is_damaged, last
+    return is_damaged, counted
 
 
 async def _end_of_last_flush(segment: Segment, known: int | None) -> int:

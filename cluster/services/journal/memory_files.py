@@ -16,7 +16,7 @@ from typing import Final
 import attrs
 import trio
 
-from cluster.core.journal.disk_space import DiskSpace
+from cluster.core.journal.disk_space import RESERVE_SHARE, DiskSpace
 from cluster.services.journal.appender import Append, Appender
 from cluster.services.journal.files import DAMAGED, JOURNAL, OLD, VOID
 
@@ -51,7 +51,6 @@ class MemoryFiles:
 
     Attributes:
         size_bytes: the room for all files of all series, including the quarantined ones.
-        reserve_bytes: the part of that room which `set_reserve` has taken.
         latency_s: how long each access takes while the disk is well.
         delay_s: how much longer it takes now.
         failure: error number of each access; 0: none fails. With `errno.ENOSPC`, only writes do.
@@ -66,7 +65,7 @@ class MemoryFiles:
     ) -> None:
         """Start empty."""
         self.size_bytes = size_bytes
-        self.reserve_bytes = 0
+        self._reserve_bytes = 0
         self.crashes: Final = crashes
         self.latency_s: Final = latency_s
         self.disk_s = 0.0
@@ -89,7 +88,7 @@ class MemoryFiles:
         Later writes of the crashed node do not change the returned disk.
         """
         disk = MemoryFiles(self.crashes + 1, self.latency_s, self.size_bytes)
-        disk.reserve_bytes = self.reserve_bytes
+        disk._reserve_bytes = self._reserve_bytes
         self._copy_after_crash(disk, rng)
         for name, other in self.others.items():
             other._copy_after_crash(disk.series(name), rng)
@@ -127,6 +126,11 @@ class MemoryFiles:
         )
 
     @property
+    def reserve_bytes(self) -> int:
+        """The room that `set_reserve` has taken. It shrinks with a disk that gets a lower size."""
+        return min(self._reserve_bytes, self.size_bytes // RESERVE_SHARE)
+
+    @property
     def _free_bytes(self) -> int:
         disk = self._disk
         left_bytes = disk.size_bytes - disk.used_bytes - disk.reserve_bytes
@@ -143,7 +147,7 @@ class MemoryFiles:
     async def set_reserve(self, size_bytes: int) -> None:
         """Keep this much room from all other files."""
         await trio.lowlevel.checkpoint()
-        self._disk.reserve_bytes = size_bytes
+        self._disk._reserve_bytes = size_bytes
 
     def _failure_of(self, content: bytes) -> int:
         """Return the error number of writing this now; 0 if it succeeds."""

@@ -438,5 +438,27 @@ async def test_a_long_flush_does_not_wait_in_memory_and_counts_as_a_whole(has_en
         data += framed(packed(moment, Portion(keys=[b"%d" % at], records=[VALUE])), len(data))
     replay = Watched(PARTITIONS)
     is_damaged, last = await replay_segment(segment_of(1, data), None, replay)
-    assert (is_damaged, last.end) == (False, len(data))
+    assert (is_damaged, last.end == len(data)) == (False, has_end)
     assert sum(map(len, replay._records)) == (1 + count if has_end else 1)
+
+
+async def test_a_start_frees_the_space_of_an_interrupted_flush_but_keeps_a_ceiling():
+    kept = segment(head(1), Portion(keys=[b"early"], records=[VALUE]))
+    kept += framed(packed(Moment(goes_on=True, ceiling=77), Portion()), len(kept))
+    large = Portion(keys=[b"large"], records=[VALUE + bytes(2 * ALLOCATED_BYTES)])
+    files = await written(kept + framed(packed(Moment(goes_on=True), large), len(kept)))
+    for _ in range(2):
+        journal, warnings = await load(files)
+        assert (records(journal).keys(), journal.found.ceiling, warnings) == ({b"early"}, 77, [])
+        assert await files.sizes() == [*journal.upkeep.sizes.items()] == [(1, len(kept))]
+
+
+async def test_a_start_makes_no_copy_of_a_segment_that_has_one_flush(tmp_path):
+    path = tmp_path / "journal-0000000001"
+    flush = packed(Moment(ring=RING), Portion(keys=[b"key"], records=[VALUE]))
+    path.write_bytes(segment(head(1)) + framed(flush, 0))
+    before, directory = path.stat(), Directory(str(tmp_path))
+    journal, _ = await load(directory)
+    directory.close()
+    assert records(journal).keys() == {b"key"}
+    assert path.stat().st_ino == before.st_ino

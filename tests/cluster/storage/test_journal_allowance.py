@@ -1,0 +1,85 @@
+"""The journal stays within its allowance, whatever is written and whenever the node crashes."""
+
+import pytest
+import trio
+
+from actors.testing import virtual
+from cluster.core.journal import upkeep
+from tests.cluster.kit.memory_cluster import memory_cluster
+
+pytestmark = pytest.mark.slow
+
+OPTIONS = {"data_dir": "disk", "virtual_nodes": 256}
+KEYS = [f"key-{number}" for number in range(400)]
+
+
+@pytest.fixture(autouse=True)
+def small_compactions(monkeypatch):
+    monkeypatch.setattr(upkeep, "SMALL_BYTES", 10_000)
+    monkeypatch.setattr(upkeep, "AGAIN_RECORDS", 10)
+
+
+async def journal_bytes(cluster):
+    return sum(size for _, size in await cluster.disks["n1"].sizes())
+
+
+def data_bytes(cluster):
+    return cluster["n1"].node.ledger.table.statistics().bytes
+
+
+async def write_until_compacting(cluster, cache, share):
+    """Overwrite keys until a compaction has come this far."""
+    files = cluster.disks["n1"]
+    for number in range(10 * len(KEYS)):
+        await cache.set(KEYS[number % len(KEYS)], bytes(2000))
+        *old, new = (size / data_bytes(cluster) for _, size in await files.sizes())
+        if sum(old) > 1.1 and new > share:
+            return
+    pytest.fail("no compaction has begun")
+
+
+@virtual(horizon_s=100)
+async def test_a_large_value_that_changes_often_speeds_up_the_compaction():
+    async with memory_cluster(1, **OPTIONS) as cluster, cluster.client() as cache:
+        await cache.set_many(dict.fromkeys(KEYS, bytes(2000)))
+        peak_bytes = 0
+        for _ in range(60):
+            await cache.set("large", bytes(80_000))
+            peak_bytes = max(peak_bytes, await journal_bytes(cluster))
+        assert peak_bytes < 2.5 * data_bytes(cluster)
+
+
+@virtual(horizon_s=100)
+async def test_a_compaction_continues_after_each_crash():
+    async with memory_cluster(1, **OPTIONS) as cluster:
+        async with cluster.client() as cache:
+            await cache.set_many(dict.fromkeys(KEYS, bytes(2000)))
+            await write_until_compacting(cluster, cache, 0.5)
+        for _ in range(8):
+            cluster.kill("n1")
+            await cluster.start("n1", **OPTIONS)
+            await trio.sleep(4)
+            assert await journal_bytes(cluster) < 2.6 * data_bytes(cluster)
+        assert await journal_bytes(cluster) < 1.5 * data_bytes(cluster)
+        cluster.kill("n1")
+        await cluster.start("n1", **OPTIONS)
+        await cluster.serving()
+        async with cluster.client() as cache:
+            assert await cache.get_many(KEYS) == dict.fromkeys(KEYS, bytes(2000))
+
+
+@virtual(horizon_s=100)
+async def test_a_compaction_that_no_longer_fits_does_not_hold_up_deletes(monkeypatch):
+    async with memory_cluster(1, **OPTIONS) as cluster, cluster.client() as cache:
+        cluster.limit_disk("n1", 4 << 20)
+        await cache.set_many(dict.fromkeys(KEYS, bytes(2000)))
+        await write_until_compacting(cluster, cache, 0.1)
+        monkeypatch.setattr(upkeep, "AGAIN_RECORDS", 200)
+        disk = cluster.disks["n1"]
+        disk.aside[0, "foreign"] = bytes(disk.size_bytes - disk.used_bytes - disk.reserve_bytes)
+        await trio.sleep(3)
+        for key in KEYS:
+            await cache.delete(key)
+        await trio.sleep(3)
+        assert await journal_bytes(cluster) < 200_000
+        await cache.set("new", bytes(2000))
