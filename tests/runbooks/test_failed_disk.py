@@ -45,9 +45,10 @@ async def test_a_single_node_names_its_disk(fault, direct):
         for method in cache.get, cache.incr, cache.pop, cache.delete:
             with pytest.raises(ClusterError, match="n1 cannot save the key: its disk"):
                 await method("key")
-        for command in ["SET", "a", 1], ["GET", "a"], ["INCR", "b"]:
+        refused = ["SET", "a", 1], ["INCR", "b"]
+        for command in refused if fault == "full" else (*refused, ["GET", "a"]):
             assert "its disk" in (await redis(cluster, *command)).text
-        for command in ["RPUSH", "queue", 1], ["GET", "key"]:
+        for command in ["RPUSH", "queue", 1], ["DEL", "key"], ["GET", "key"]:
             assert "its disk" in (await redis(cluster, *command, database=16)).text
         assert "its disk" in await readiness(cluster, "n1")
         mend()
@@ -68,7 +69,7 @@ async def test_other_nodes_with_failed_disks_stay_ready(nodes, options):
             assert await readiness(cluster, name) == ""
 
 
-@pytest.mark.parametrize("fault", ["full", "hung"])
+@pytest.mark.parametrize("fault", ["full", "broken", "hung"])
 @virtual(horizon_s=300)
 async def test_the_runbook_rescues_a_single_node(fault, tmp_path):
     export, drain, load = runbook_commands(tmp_path)
@@ -85,7 +86,7 @@ async def test_the_runbook_rescues_a_single_node(fault, tmp_path):
             for change in cache.set("order:5", "paid"), cache.delete("order:6"):
                 with pytest.raises(Timeout):
                     await change
-        await redis(cluster, "RPUSH", "queue", "unanswered", database=16)
+        await redis(cluster, "RPOP", "queue", database=16)
         await trio.sleep(5)
 
         ran = await run(cluster, *export)
@@ -118,7 +119,7 @@ async def test_the_runbook_rescues_a_single_node(fault, tmp_path):
         async with cluster.client() as cache:
             assert await cache.get_many([*ORDERS, "count", "expiring"]) == expected
         length, first = await call(cluster, ["llen", "queue"], ["lindex", "queue", 0])
-        assert (length, first) == (len(TASKS) + 1, TASKS[0].encode())
+        assert (length, first) == (len(TASKS) - 1, TASKS[0].encode())
         assert await call(cluster, ["get", "job"], database=17) == [b"done"]
 
 

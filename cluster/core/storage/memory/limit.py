@@ -97,9 +97,9 @@ class DiskLimit(NamedTuple):
 def why_disk_is_full(needed_bytes: int, usable_bytes: int) -> str:
     """Return the message for a write that a disk has no room for, without the node's name."""
     return (
-        f"has no room on its disk (its data needs {needed_bytes:,} bytes there, including "
-        f"compaction, and {usable_bytes:,} are available): delete data, free space on that disk, "
-        "or enlarge it"
+        f"has no room on its disk for this write (its data needs {needed_bytes:,} bytes, including "
+        f"compaction, and {usable_bytes:,} are usable): delete data, free space on that disk, or "
+        "enlarge it"
     )
 
 
