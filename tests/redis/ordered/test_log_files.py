@@ -15,7 +15,7 @@ from tests.cli.backups.test_ordered import call
 from tests.cluster.kit.memory_cluster import ALL, empty_cluster, memory_cluster
 from tests.cluster.storage.test_disk import NAMES, running, start
 from tests.cluster.storage.test_disk_dangers import PURGED_S
-from tests.services.log_files.owner import SERIES
+from tests.services.log_files.owner import SERIES, before_each_access
 
 pytestmark = pytest.mark.slow
 
@@ -121,3 +121,18 @@ async def test_idle_owners_give_back_the_disk_space_of_deleted_rows():
             assert (
                 sum(size for _, size in await cluster.disks[name].series(SERIES).sizes()) < 10_000
             )
+
+
+@virtual()
+async def test_large_commits_take_three_times_the_rows_at_every_owner():
+    used = []
+    async with running() as cluster:
+        for name in NAMES:
+            cluster.limit_disk(name, 40_000_000)
+            files = cluster.disks[name].series(SERIES)
+            before_each_access(files, lambda files=files: used.append(files.used_bytes))
+        for number in range(12):
+            keys = "cd" if number % 2 else "ab"
+            await call(cluster, *(["set", key, f"{number:02}" * 400_000] for key in keys))
+        await trio.sleep(1)
+        assert 2 < max(used) / (4 * 800_000) < 3.1
