@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from actors.testing import virtual
-from cluster.core.log.allowance import allowed_bytes
+from cluster.core.log.allowance import LogRoom, allowed_bytes
 from cluster.core.log.changes import CLEAR
 from cluster.services.journal.memory_files import MemoryFiles
 from cluster.services.log_files.writer import CHECK_S, WriterLimits
@@ -116,6 +116,19 @@ async def test_any_commits_faults_and_power_cuts_keep_the_log_and_its_allowance(
     for run in map(Run, seeds):
         for _ in range(12):
             await run.live(run.rng.choice((2, 2, 5, 30)))
+
+
+@pytest.mark.slow
+@virtual(horizon_s=1e6)
+async def test_entries_that_outrun_the_image_are_caught(monkeypatch):
+    async def run_seeds():
+        for run in map(Run, range(10)):
+            await run.live(100)
+
+    monkeypatch.setattr(LogRoom, "head_start", lambda *_: 10 * DATA_BYTES)
+    with pytest.raises(ExceptionGroup) as caught:
+        await run_seeds()
+    assert caught.group_contains(AssertionError, match="the allowance is exceeded")
 
 
 @pytest.mark.parametrize("count", [1, 5, 12, 20, KEYS])
