@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from actors.testing import virtual
-from cluster.redis.core.ordered.caches import eviction
+from cluster.redis.core.ordered.caches import eviction, victims
 from tests.cli.kit.simulated_shell import SimulatedShell
 from tests.redis.core.ordered.kit.calm import note_entries
 from tests.redis.port.ordered.kit import actor_of, ask, counted, ordered
@@ -52,8 +52,9 @@ def size_at(cluster, name, database=CACHE):
 
 
 async def doctor(cluster):
+    """Return the warnings and problems."""
     ran = await SimulatedShell(cluster).run("doctor")
-    return " ".join(ran.out.decode().split())
+    return [line for line in ran.out.decode().splitlines()[1:] if not line.startswith("ok")]
 
 
 @pytest.mark.parametrize(("nodes", "eviction_option"), [(1, "lfu"), (3, "none")])
@@ -78,7 +79,7 @@ async def test_a_cache_keeps_its_popular_keys_and_leaves_room(nodes, eviction_op
         commits = counted(cluster, "commits_total")
         assert await say(cache, *[hot] * 200) == 10
         assert counted(cluster, "commits_total") == commits
-        assert "ok there is memory for all values" in await doctor(cluster)
+        assert not [line for line in await doctor(cluster) if "memory" in line]
         assert not cluster["n1"].total("hypercache_dist_full_refusals_total")
 
 
@@ -117,6 +118,26 @@ async def test_the_smallest_owner_decides_although_it_follows():
         assert 0.35 * MEMORY_BYTES < size_at(cluster, "n1") < 0.5 * MEMORY_BYTES
 
 
+@pytest.mark.parametrize("small", [["n3"], ["n1", "n2", "n3"]])
+@virtual()
+async def test_a_cache_gives_way_on_the_disks_of_a_majority(small):
+    async with ordered(**OPTIONS) as (cluster, connect):
+        for name in small:
+            cluster.limit_disk(name, 3 * MEMORY_BYTES // 2)
+        cache = await connect("n2", CACHE)
+        await trio.sleep(2)
+        assert await fill(cache) == []
+        await trio.sleep(2)
+        if len(small) == 1:
+            assert await say(cache, "DBSIZE") > 0.6 * FITTING
+            return
+        assert 0.25 * FITTING < await say(cache, "DBSIZE") < 0.5 * FITTING
+        async with trio.open_nursery() as nursery:  # these share commits
+            for name in cluster.names * 2:
+                nursery.start_soon(push_until_refused, await connect(name, QUEUE), 5)
+        assert await say(cache, "DBSIZE") == 0
+
+
 @virtual()
 async def test_an_undersized_owner_does_not_shrink_the_cache():
     async with ordered(**OPTIONS | {"memory_max_bytes": 3 * MEMORY_BYTES}) as (cluster, connect):
@@ -128,7 +149,8 @@ async def test_an_undersized_owner_does_not_shrink_the_cache():
 
 @virtual()
 async def test_large_values_displace_small_ones_in_small_commits(monkeypatch):
-    monkeypatch.setattr(eviction, "STEP_ROWS", 100)
+    monkeypatch.setattr(eviction, "STEP_ROWS", 50)
+    monkeypatch.setattr(victims, "VICTIMS_MAX", 8)
     async with ordered(1, **OPTIONS) as (cluster, connect):
         cache = await connect("n1", CACHE)
         assert await fill(cache, 3_000, value="v" * 250, at_once=500) == []
@@ -183,7 +205,7 @@ async def test_nothing_is_evicted_while_an_owner_differs_even_if_it_is_down(decl
         await cluster.serving()
         cache = await connect("n1", CACHE)
         assert "OOM" in str(await fill(cache))
-        assert "nothing is evicted" in await doctor(cluster)
+        assert "nothing is evicted" in str(await doctor(cluster))
         cluster.kill("n3")
         await trio.sleep(5)
         assert "OOM" in str(await fill(cache, 100, "more"))
@@ -213,3 +235,17 @@ async def test_an_eviction_is_a_change_like_any_other():
         await trio.sleep(3)
         assert await say(cache, "RPUSH empty 1") == 1
         assert await popper.receive() == ["empty", "1"]
+
+
+@virtual()
+async def test_the_garbage_of_one_large_collection_goes_before_any_other_key():
+    async with ordered(1, **OPTIONS) as (cluster, connect):
+        cache = await connect("n1", CACHE)
+        assert await ask(cache, "RPUSH", "list", *["v" * 100] * 5_000) == 5_000
+        assert await fill(cache, 20) == []
+        await say(cache, *["EXISTS " + " ".join(f"k{number}" for number in range(20))] * 5)
+        await trio.sleep(1)
+        assert await fill(await connect("n1", QUEUE), 60) == []
+        await trio.sleep(1)
+        assert await say(cache, "EXISTS list") == 0
+        assert await say(cache, "DBSIZE") >= 19  # one sample has two victims

@@ -13,7 +13,7 @@ from typing import Final
 
 from cluster.core.log.replica import LogReplica
 from cluster.core.log.replication import Replication
-from cluster.redis.core.ordered.caches.shares import CacheShares
+from cluster.redis.core.ordered.caches.shares import CacheShares, share_on_disk
 from cluster.redis.core.ordered.caches.victims import CacheRows, can_shrink, has_garbage, key_count
 from cluster.redis.core.ordered.commands.database import Database
 from cluster.redis.core.ordered.runtime.host import OrderedHost
@@ -55,6 +55,8 @@ class CacheEviction:
         for each in self._replication.followers.values():
             if each.status and (each.is_following(self._replica.scheduler.now) or each.copy):
                 bytes_max = min(bytes_max, each.status.cache_bytes_max)
+        if shortage := self._replication.disk_shortage():
+            bytes_max = min(bytes_max, share_on_disk(shortage[1]))
         # An undersized node sets no share, but it must not grow until it has handed over.
         return min(bytes_max, self._before_bytes) if self._host.memory.is_overrun() else bytes_max
 

@@ -13,10 +13,12 @@ from collections.abc import Callable, Collection, Mapping
 from typing import Final
 
 from cluster.core.log.host import NOTED_BYTES
+from cluster.core.log.memory import DiskRoom
 from cluster.core.log.owners import has_majority
 from cluster.core.log.replica import LogReplica
 from cluster.core.log.replication import Replication
 from cluster.core.log.scheduler import FlowScheduler
+from cluster.core.log.table import RowTable
 from cluster.core.owners.memory_sizes import UNLIMITED_BYTES
 from cluster.core.types import PERMILLE, NodeId
 from cluster.redis.core.ordered.caches.victims import can_shrink
@@ -33,6 +35,18 @@ WAIT_MAX_S: Final = 10.0
 for the second. Writes that wait hold up their whole database."""
 
 
+def _for_caches(room_bytes: int) -> int:
+    return max(0, room_bytes * CACHE_PERMILLE // PERMILLE - MARGIN_BYTES)
+
+
+def share_on_disk(disk: DiskRoom | None) -> int:
+    """Return how large a cache may be on a disk. Several caches converge on equal shares.
+
+    If something else has filled the disk, evicting would only use up its reserve.
+    """
+    return _for_caches(disk.rows_max) if disk and disk.usable_bytes else UNLIMITED_BYTES
+
+
 def share_of(total_bytes: int, other_sizes: Collection[int]) -> int:
     """Return how large a cache may be: what the others leave, but at least an equal share."""
     caches = len(other_sizes) + 1
@@ -45,7 +59,11 @@ def share_of(total_bytes: int, other_sizes: Collection[int]) -> int:
 
 
 class CacheShares:
-    """See the module."""
+    """See the module.
+
+    Attributes:
+        is_making_room: whether the caches of this node would shrink if it were full.
+    """
 
     def __init__(
         self, scheduler: FlowScheduler, host: OrderedHost, replicas: Mapping[int, LogReplica]
@@ -55,7 +73,9 @@ class CacheShares:
         self._replicas: Final = replicas
         self._declared: Mapping[NodeId, tuple[int, ...]] = {}
         self._size_bytes = 0
-        self._was_full = self._is_making_room = False
+        self._was_short = self._was_full = self.is_making_room = False
+        self._reported: Final[dict[int, tuple[int, bool, int]]] = {}
+        """By database, the share and the room that its leader was last told unasked."""
         self._review_at = self._shrunk_at = self._had_room_at = host.clock()
 
     def may_evict(self, database: int) -> bool:
@@ -82,46 +102,62 @@ class CacheShares:
             declared: the caches of each peer that this node has heard from.
             wake_leader: called with each cache whose leader may have to evict.
         """
-        now, is_full = self._scheduler.now, self._host.memory.is_full()
-        if now < self._review_at and not (is_full or self._was_full):
+        host, now = self._host, self._scheduler.now
+        if now < self._review_at and not (host.memory.is_full() or self._was_full):
             return
         self._review_at, self._declared = now + REVIEW_S, declared
-        running = {x: each for x, each in self._replicas.items() if x not in self._host.halted}
-        caches = {x: each for x, each in running.items() if self.may_evict(x)}
-        sizes = {database: each.rows_bytes for database, each in caches.items()}
+        running = {x: each for x, each in self._replicas.items() if x not in host.halted}
+        caches = {x: each.log.table for x, each in running.items() if self.may_evict(x)}
+        sizes = {database: running[database].rows_bytes for database in caches}
+        host.evictable_bytes.clear()
+        host.evictable_bytes.update(sizes)
         size_bytes = sum(sizes.values())
         other_bytes = sum(each.memory_bytes for each in self._replicas.values()) - size_bytes
-        room_bytes = min(rows_bytes_max - other_bytes, size_bytes if is_full else UNLIMITED_BYTES)
-        total_bytes = max(0, room_bytes * CACHE_PERMILLE // PERMILLE - MARGIN_BYTES)
+        room_bytes = rows_bytes_max - other_bytes
+        if is_full := host.memory.is_full():
+            room_bytes = min(room_bytes, size_bytes)
+        total_bytes = _for_caches(room_bytes)
 
-        has_keys = any(can_shrink(each.log.table) for each in caches.values())
-        is_short = has_keys and size_bytes > total_bytes
-        if not is_short or size_bytes < self._size_bytes:
-            self._shrunk_at = now
-        if not (is_short and is_full):
-            self._had_room_at = now
-        gives_up_at = min(self._shrunk_at + STUCK_S, self._had_room_at + WAIT_MAX_S)
-        self._is_making_room = has_keys and now < gives_up_at
-        self._host.evictable_bytes.clear()
-        self._host.evictable_bytes.update(sizes)
-
+        was_short = self._was_short
+        self._follow_progress(caches, size_bytes, total_bytes)
         for database, replica in running.items():
             others = [size for each, size in sizes.items() if each != database]
             share = share_of(total_bytes, others) if database in caches else UNLIMITED_BYTES
-            is_news = is_full != self._was_full or (is_short and share != replica.cache_bytes_max)
-            replica.cache_bytes_max, replica.is_making_room = share, self._is_making_room
-            if is_news:
+            replica.cache_bytes_max, replica.is_making_room = share, self.is_making_room
+            # Each report puts off the leader's next request, so it must have news.
+            news = share, is_full, share_on_disk(host.memory.disk_room(database))
+            if (was_short or self._was_short) and news != self._reported.get(database):
+                self._reported[database] = news
                 replica.report_unasked()
-        self._size_bytes, self._was_full = size_bytes, is_full
         for database in caches:
             wake_leader(database)
+
+    def _follow_progress(
+        self, caches: Mapping[int, RowTable], size_bytes: int, total_bytes: int
+    ) -> None:
+        """Decide whether this node is making room, given what its caches take and may take."""
+        memory, now = self._host.memory, self._scheduler.now
+        is_full, is_short = memory.is_full(), size_bytes > total_bytes
+        for database, table in caches.items():
+            disk = memory.disk_room(database)
+            if disk and table.memory_bytes > share_on_disk(disk):
+                is_full, is_short = is_full or table.memory_bytes > disk.rows_max, True
+        has_keys = any(map(can_shrink, caches.values()))
+        if not (has_keys and is_short) or size_bytes < self._size_bytes:
+            self._shrunk_at = now
+        if not (has_keys and is_full):
+            self._had_room_at = now
+        gives_up_at = min(self._shrunk_at + STUCK_S, self._had_room_at + WAIT_MAX_S)
+        self.is_making_room = has_keys and now < gives_up_at
+        self._size_bytes, self._was_full = size_bytes, is_full
+        self._was_short = has_keys and is_short
 
     @property
     def is_awaited(self) -> bool:
         """Whether writes may be waiting for the caches of this node to shrink."""
-        return self._was_full and self._is_making_room
+        return self._was_full and self.is_making_room
 
-    def expects_room(self, replication: Replication) -> bool:
+    def expects_room(self, replication: Replication, table: RowTable) -> bool:
         """Whether a database has full owners, and all of these are making room."""
         answers = [
             each.status.is_making_room
@@ -129,5 +165,12 @@ class CacheShares:
             if each.status and each.status.is_full and each.is_following(self._scheduler.now)
         ]
         if self._host.memory.is_full():
-            answers.append(self._is_making_room)
+            answers.append(self.is_making_room)
+        if (shortage := replication.disk_shortage()) and table.memory_bytes > shortage[1].rows_max:
+            node, disk = shortage
+            status = replication.followers[node].status if node != self._host.node else None
+            answers += (
+                disk.usable_bytes > 0,
+                status.is_making_room if status else self.is_making_room,
+            )
         return bool(answers) and all(answers)
