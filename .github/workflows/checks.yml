@@ -78,6 +78,9 @@ jobs:
       - name: Pull the base images
         if: matrix.part == 'tests'
         run: docker pull python:3.15-slim && docker pull haproxy:lts
+      - name: Install promtool
+        if: matrix.part == 'tests'
+        run: sudo apt-get update && sudo apt-get install -y prometheus
       - name: Install Sidekiq
         if: matrix.part == 'applications'
         run: sudo apt-get install -y ruby-sidekiq

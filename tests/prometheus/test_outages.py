@@ -16,7 +16,11 @@ import trio
 
 from actors.testing import virtual
 from chaos._selftest.availability.monitoring import NOTICED_S, SCRAPE_S, OutageMonitor
+from chaos._selftest.finite_queue.play import queue_scenario
+from chaos._selftest.finite_queue.sizes import draw_sizes
+from chaos._selftest.finite_queue.trial import QueueRole
 from chaos.clients.redis.link import ErrorReply
+from chaos.runner.scenario import run_simulated
 from cluster.errors import ConnectionLost
 from cluster.redis.ordered.actor import OrderedActor
 from cluster.services.journal.memory_files import MemoryFiles
@@ -251,3 +255,15 @@ async def healthy_with_a_rolling_restart(stage):
 async def test_a_healthy_run_is_quiet(play, nodes):
     monitor, headlines = await observed(play, nodes)
     assert (monitor.outages, headlines, set().union(*firing(monitor.scrapes))) == ({}, [], set())
+
+
+@pytest.mark.parametrize("episode", ["long_health", "long_outage", "long_backlog"])
+def test_a_queue_under_finite_resources(episode, any_seed):
+    scenario = queue_scenario(episode, draw_sizes(any_seed), [(episode, QueueRole.LEADER)])
+    watch = OutageMonitor.watch
+    with patch.object(OutageMonitor, "watch", autospec=True, side_effect=watch) as watched:
+        run = run_simulated(scenario, seed=any_seed, flows=False)
+    assert not run.violations
+    (monitor,) = watched.call_args.args
+    assert monitor.outages or monitor.healthy_scrapes
+    assert mistakes(monitor, firing(monitor.scrapes)) == []

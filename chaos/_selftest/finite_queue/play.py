@@ -15,6 +15,7 @@ from chaos._selftest.availability import allowances
 from chaos._selftest.availability.full_disk import CallKind
 from chaos._selftest.finite_queue.cache import CACHE_BESIDE_QUEUE
 from chaos._selftest.finite_queue.episodes import RESOURCE_EPISODES
+from chaos._selftest.finite_queue.outages import LASTING_EPISODES
 from chaos._selftest.finite_queue.restarts import SAFE_RESTARTS
 from chaos._selftest.finite_queue.sizes import FULL, QueueSizes
 from chaos._selftest.finite_queue.trial import (
@@ -30,6 +31,7 @@ from chaos.simulated.world import SimulatedWorld
 from chaos.world import World
 
 _EPISODES: Final[tuple[QueueEpisode, ...]] = (
+    *LASTING_EPISODES,
     *RESOURCE_EPISODES,
     SAFE_RESTARTS,
     CACHE_BESIDE_QUEUE,
