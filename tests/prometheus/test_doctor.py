@@ -13,7 +13,7 @@ from cluster.core.log.reports import LogState
 from cluster.management.diagnosis.checks import diagnose
 from cluster.redis.ordered.log_reports import log_body
 from tests.cli.commands.test_doctor import NO_RING, without_third
-from tests.management.diagnosis.test_data_checks import MIB, seen_by, timers
+from tests.management.diagnosis.test_data_checks import MIB, disk_with, seen_by, timers
 from tests.management.diagnosis.test_load_checks import in_container, loaded, minutes, with_samples
 from tests.prometheus.faults import FAULTS
 from tests.prometheus.test_files import PAGES
@@ -63,6 +63,7 @@ SEEN = {
     ),
     "HyperCacheNoHeadroom": loaded(0.9, 0.33, 0.33),
     "HyperCacheContainerFull": in_container(425),
+    "HyperCacheDiskFilling": seen_by("n1", disk=disk_with(81)),
     "HyperCacheNodeSuspected": counted({"refutations_total": 20}),
     "HyperCacheHintsStuck": counted({"hints_oldest_age_seconds": 1000}),
     "HyperCacheCopiesNotCompared": counted({"repair_gap_seconds": 700}),

@@ -4,8 +4,11 @@ import re
 
 import pytest
 
+from cluster.core.journal.disk_budget import JOURNAL_MULTIPLE
 from cluster.core.telemetry.load import BUSY_MAX, LOSS_COST, busy_after_loss
+from cluster.management.diagnosis.data_checks import DISK_SHARE_MAX
 from cluster.management.diagnosis.load_checks import RESIDENT_SHARE_MAX, UNLIMITED_SHARE_MAX
+from cluster.management.diagnosis.ordered_checks import STUCK_S
 from cluster.management.http.actor import HEALTH_CHECKS
 from cluster.management.http.endpoints import ENDPOINTS
 from tests.prometheus.faults import FAULTS
@@ -102,6 +105,9 @@ def test_alerts_and_manual_have_the_limits_of_the_doctor():
     assert expressions["HyperCacheNoHeadroom"].endswith(f"> {BUSY_MAX}")
     assert expressions["HyperCacheContainerFull"].endswith(f"> {RESIDENT_SHARE_MAX}")
     assert f"> {UNLIMITED_SHARE_MAX}\n" in expressions["HyperCacheContainerFull"]
+    assert f"> {DISK_SHARE_MAX} *" in expressions["HyperCacheDiskFilling"]
+    assert f">= {JOURNAL_MULTIPLE} *" in expressions["HyperCacheDiskFilling"]
+    assert expressions["HyperCacheCopiesStuck"].endswith(f"> {STUCK_S:g}")
     page = (DEPLOY.parent / "operating" / "sizing.md").read_text()
     sizes, shares = re.findall(r"^\| (?:nodes with an even|each may be) .*", page, re.MULTILINE)
     most = [BUSY_MAX / busy_after_loss([1.0], int(size)) for size in re.findall(r"\d+", sizes)]

@@ -191,13 +191,17 @@ def _row_for_people(answer: Answer) -> list[Any]:
 
 
 def _disk(disk: Mapping[str, Any] | None) -> str | None:
-    """Return the size of a journal, and what is wrong with its disk."""
+    """Return the size of a journal, the free space on its disk, and what is wrong with that."""
     if disk is None:
         return None
     size = size_text(disk["bytes"])
+    if "free_bytes" in disk:
+        size += f" ({size_text(disk['free_bytes'])} free)"
     behind_s = disk["behind_s"]
     if disk["failure"]:
         return f"{size}, {disk['failure']}"
+    if disk.get("is_full"):
+        return f"{size}, no room for more data"
     return f"{size}, {behind_s:.0f}s behind" if behind_s > BEHIND_S else size
 
 

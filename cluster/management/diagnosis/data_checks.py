@@ -5,6 +5,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from cluster.client.control.answers import replicas_per_key
+from cluster.core.journal.disk_budget import JOURNAL_MULTIPLE
 from cluster.core.journal.disk_errors import DAMAGE_RUNBOOK
 from cluster.core.reserved_keys import DATABASES
 from cluster.core.ring.plan import lone_founder_advice
@@ -42,6 +43,8 @@ EVICTED_FEW: Final = 100
 """Fewer evictions are not given as a share of the keys."""
 MEMORY_SHARE_MAX: Final = 0.9
 """Share of `--memory-max` in use above which there is a warning."""
+DISK_SHARE_MAX: Final = 0.8
+"""Share of the usable disk space that the data may need without a warning."""
 STATE_SHARE_MAX: Final = 0.5
 """Share of the limit on state above which there is a warning."""
 EXPIRY_LOOK_S: Final = 7 * DAY_S
@@ -262,7 +265,7 @@ def _evicted_share(nodes: Sequence[NodeAnswers]) -> float:
 
 
 def _disks(situation: Situation) -> Finding:
-    """Check that all owners have a disk, and that these work."""
+    """Check that all owners have a disk, and that these work and have room."""
     nodes = situation.nodes
     behind = {each.id: each.metric("journal_behind_seconds") for each in nodes}
     failures = {each.id: (each.status.get("disk") or {}).get("failure") for each in nodes}
@@ -275,6 +278,15 @@ def _disks(situation: Situation) -> Finding:
     if late:
         headlines.append(nodes_that(late, "is not saving to disk", "are not saving to disk"))
         advice.append(for_late_disks(situation, late))
+    full = [each.id for each in nodes if (each.status.get("disk") or {}).get("is_full")]
+    if small := {x.id: text for x in nodes if x.id not in late and (text := _lack_of_space(x))}:
+        seen += small.values()
+        lack = "no room for more data on disk" if full else "too little disk space"
+        headlines.append(nodes_that(full or small, f"has {lack}", f"have {lack}"))
+        advice.append(
+            f"free space on the disk of {named(small, ', ')}, or enlarge it, or store less "
+            "(docs/alerts/HyperCacheDiskFilling.md)"
+        )
     if unreliable := [x.id for x in nodes if x.id not in late and _has_unreliable_disk(x)]:
         seen += [f"{x} saves now, but has often failed to in the last minutes" for x in unreliable]
         headlines.append(nodes_that(unreliable, "has an unreliable disk", "have unreliable disks"))
@@ -304,8 +316,28 @@ def _disks(situation: Situation) -> Finding:
         "with --data-dir",
         headline=next(iter(headlines), ""),
         passed="Disks are up to date",
-        is_warning=not late,
-    ).about([*late, *unreliable, *slow, *damaged, *without])
+        is_warning=not (late or full),
+    ).about([*late, *small, *unreliable, *slow, *damaged, *without])
+
+
+def _lack_of_space(node: NodeAnswers) -> str:
+    """Describe a disk that is nearly too small for the data, or too small for `--memory-max`."""
+    disk = node.status.get("disk") or {}
+    if "usable_bytes" not in disk:  # it has no disk, or runs an earlier release
+        return ""
+    what, needed_bytes = "its data", disk["needed_bytes"]
+    for_limit_bytes = int(JOURNAL_MULTIPLE * node.status["memory_max"])
+    if not disk["is_full"]:
+        if 0 < for_limit_bytes <= disk["usable_bytes"]:  # a full cache may then use nearly all
+            return ""
+        if needed_bytes <= DISK_SHARE_MAX * disk["usable_bytes"]:
+            what, needed_bytes = "its --memory-max", for_limit_bytes
+    if not needed_bytes:
+        return ""
+    return (
+        f"{node.id} needs {size_text(needed_bytes)} of disk space for {what}, and has room for "
+        f"{size_text(disk['usable_bytes'])}"
+    )
 
 
 def _has_unreliable_disk(node: NodeAnswers) -> bool:

@@ -233,6 +233,18 @@ groups:
           summary: A node uses nearly all the memory of its container or machine
           runbook: docs/alerts/HyperCacheContainerFull.md
 
+      - alert: HyperCacheDiskFilling
+        # A full cache may use nearly all of a disk that is large enough for --memory-max.
+        expr: |
+          hypercache_dist_disk_needed_bytes > 0.8 * hypercache_dist_disk_usable_bytes
+            unless hypercache_dist_disk_usable_bytes >= 2.5 * (hypercache_dist_memory_limit_bytes > 0)
+          or hypercache_dist_disk_full > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: A node has little or no room for more data on its disk
+          runbook: docs/alerts/HyperCacheDiskFilling.md
+
       - alert: HyperCacheNodeSuspected
         expr: increase(hypercache_dist_refutations_total[15m]) > 3
         labels: {severity: warning}

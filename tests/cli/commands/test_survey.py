@@ -99,6 +99,14 @@ async def test_status_of_nodes_with_disks():
         assert text in " ".join(shown.split())
 
 
+async def test_status_shows_the_room_on_disks():
+    world = three_nodes()
+    disk = {"bytes": 2048, "behind_s": 0.4, "failure": "", "free_bytes": 4096, "is_full": True}
+    world.nodes["n1:1"]["status"] = status("n1", disk=disk)
+    shown = (await world.run("status", for_people=True)).out.decode()
+    assert "2.0 KiB (4.0 KiB free), no room for more data" in " ".join(shown.split())
+
+
 async def test_status_says_who_may_be_restarted():
     world = three_nodes()
     unsafe = {"safe_to_restart": False, "unsafe_reason": "n3 cannot be reached"}

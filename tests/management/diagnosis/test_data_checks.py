@@ -165,6 +165,27 @@ def test_a_disk_that_works_now_is_reported_after_repeated_trouble(trouble, numbe
     assert [word for word, seen, _ in problems if seen.startswith("n2 saves now")] == words
 
 
+def disk_with(needed_mib, *, is_full=False):
+    """Return the status of a disk of which 100 MiB are usable."""
+    return DISK | {"needed_bytes": needed_mib * MIB, "usable_bytes": 100 * MIB, "is_full": is_full}
+
+
+@pytest.mark.parametrize(
+    ("disk", "memory_mib", "word", "need"),
+    [
+        (disk_with(79), 0, "", ""),
+        (disk_with(95), 40, "", ""),
+        (disk_with(81), 0, "LOOK", "81.0 MiB of disk space for its data"),
+        (disk_with(1), 48, "LOOK", "120.0 MiB of disk space for its --memory-max"),
+        (disk_with(101, is_full=True), 40, "WRONG", "101.0 MiB of disk space for its data"),
+    ],
+)
+def test_a_disk_is_reported_before_it_is_too_small(disk, memory_mib, word, need):
+    problems = found(on_disks("n2", disk=disk, memory_max=memory_mib * MIB))
+    expected = [(word, f"n2 needs {need}, and has room for 100.0 MiB")] if word else []
+    assert [each[:2] for each in problems] == expected
+
+
 def test_disks():
     disk = [("journal_bytes", 1), ("journal_behind_seconds", 0.4)]
     assert found(on_disks("n2", metrics=disk)) == []

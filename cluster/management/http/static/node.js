@@ -153,9 +153,12 @@ function diskFacts({ disk, error, unanswered, health }) {
   if (error) return [["State", "unknown: the node does not answer"]];
   if (!disk) return [["State", "none: without --data-dir, the records are in memory only"]];
   const trouble = health.disk;
+  const room = disk.size_bytes && `${bytes(disk.needed_bytes)} of ${bytes(disk.usable_bytes)} usable`;
   return [
     ["State", trouble ? bad(disk.failure ? `${trouble}: ${disk.failure}` : trouble) : "working"],
     ["Journal", bytes(disk.bytes)],
+    ["Free space", disk.size_bytes ? `${bytes(disk.free_bytes)} of ${bytes(disk.size_bytes)}` : null],
+    ["Space needed", disk.size_bytes ? (disk.is_full ? bad(`${room}: no room for more data`) : room) : null],
     ["Unsaved changes", disk.behind_s ? `from the last ${seconds(disk.behind_s)}` : "none"],
     ["Quarantined", disk.set_aside_bytes ? bad(`${bytes(disk.set_aside_bytes)} in .old or .damaged files`) : null],
   ];
