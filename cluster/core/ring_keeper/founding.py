@@ -21,8 +21,8 @@ STARTUP_WAIT_S: Final = 3.0
 is no node to ask, or the nodes asked lack that ring. It is `peers.link.REDIAL_MAX_S` plus 2 s."""
 
 FIRST_STARTUP_WAIT_S: Final = 1.5
-"""How long a first node without a saved ring waits for others to send it the latest one. Its
-clients are blocked meanwhile, and most time out after 2 s."""
+"""The same for a first node, and for one with a saved ring, without which the others may be no
+majority. Clients are blocked meanwhile, and most time out after 2 s."""
 
 
 @attrs.frozen(kw_only=True)
@@ -82,7 +82,8 @@ class StartPlan:
     @property
     def wait_s(self) -> float:
         """How long to wait for other nodes to send their ring."""
-        return FIRST_STARTUP_WAIT_S if self.founds_after_wait else STARTUP_WAIT_S
+        is_awaited = self.founds_after_wait or self.saved_ring is not None
+        return FIRST_STARTUP_WAIT_S if is_awaited else STARTUP_WAIT_S
 
 
 def plan_start(

@@ -321,14 +321,17 @@ class DiskRecovery:
             The voting rule and the nodes that the replica supersedes, or None if it may not vote.
         """
         assert self._routes.view is not None, "partitions are of a ring"
-        if not self.replicas.has_waited:
-            return None
         still_present = {
             n: each for n, each in present.items() if n == self._own or self._is_present(n)
         }
         absent = [
             node for node in self._routes.view.holders[partition] if node not in still_present
         ]
+        # Running owners have checked this node's journal, and the wait would only stop them, too.
+        votes = sum(each.votes for each in still_present.values())
+        is_needed = votes + 1 == quorum(len(still_present) + len(absent))
+        if not self.replicas.has_waited and (not is_needed or any(map(self._is_present, absent))):
+            return None
         verdict = decide(still_present, absent)
         if not isinstance(verdict, MustWait):
             return VotingRule.LOSS if verdict.is_lossy else VotingRule.EVERYONE, verdict.supersedes
