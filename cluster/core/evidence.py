@@ -67,6 +67,12 @@ class Reason(enum.Enum):
     STRAYS_PROVEN = "the other members have confirmed that their cluster is older than this boot"
     SUPERSEDED = "it continued without this node's last writes in {partitions} partitions"
     OTHERS_HAVE_ROOM = "the other owners have more memory than its {limit_bytes} bytes"
+    # Ordered databases
+    LEADER_LATE = "{leader} answers in {leader_ms} ms, and the other owners in {others_ms} ms"
+    LEADER_SILENT = "{leader} has not answered {copies} copies of a batch"
+    ONLY_SENDER = "all recent commands came from {successor}"
+    LEADER_UNSUITED = "it is no owner, or has too little memory"
+    LEADER_STOPS = "it is shutting down"
     # Memory
     MEMORY_FULL = "records take {held_bytes} bytes, and the limit is {limit_bytes}"
     LITTLE_FREE = "{free_bytes} of {limit_bytes} bytes are free"

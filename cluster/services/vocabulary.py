@@ -106,6 +106,7 @@ class Decision(enum.Enum):
         "stops_leading_database",
         Term("stops leading database {}", is_exclusive=True),
     )
+    SEEKS_LEADER = "seeks_leader", Term("seeks another leader for database {}")
     COUNTS_AS_IN_SYNC = "counts_as_in_sync", Term("commits database {} together with")
     COPIES_DATABASE = "copies_database", Term("copies database {} to")
     MAY_HAVE_LOST_COMMITS = (

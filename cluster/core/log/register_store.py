@@ -17,6 +17,8 @@ REPEAT_S: Final = 1.0
 REPEAT_PAUSE_S: Final = 0.05
 """How long and how often a refused write is repeated. A link that is dialled again, or a moment of
 overload, should not cost a leader its term, and its clients their watches."""
+SLOW_DISKS_S: Final = 8.0
+"""The most further time for a request, which needs two syncs in a row on a majority of disks."""
 REPLACED: Final = "another node has taken over"
 
 _NOT_NOW: Final = frozenset((FailureCode.UNAVAILABLE, FailureCode.OVERLOADED))
@@ -32,17 +34,22 @@ class StoreFailedError(CoreError):
 
 
 class DatabaseStore:
-    """Flows that read and write the register of one database. All raise `StoreFailedError`."""
+    """Flows that read and write the register of one database. All raise `StoreFailedError`.
+
+    Attributes:
+        more_s: the time that its requests get beyond the usual timeout.
+    """
 
     def __init__(self, scheduler: FlowScheduler, host: LogHost, database: int) -> None:
         self._scheduler: Final = scheduler
         self._host: Final = host
         self.database: Final = database
         self._key: Final = register_key(database)
+        self.more_s = 0.0
 
     def read(self) -> Flow[tuple[Stamp, Registration]]:
         """Read the register and its stamp, which is empty if it does not exist."""
-        request_id, deadline = self._scheduler.new_request()
+        request_id, deadline = self._scheduler.new_request(self.more_s)
         reply = checked((yield Read(request_id, Level.LINEARIZABLE, deadline, [self._key])))
         (record,) = reply.records
         if record is None or not rec.is_visible(record, self._scheduler.wall_ms):
@@ -74,7 +81,7 @@ class DatabaseStore:
             yield from self._scheduler.sleep(REPEAT_PAUSE_S)
 
     def _change(self, kind: AtomicKind, body: bytes, condition: bytes) -> Flow[Any]:
-        request_id, deadline = self._scheduler.new_request()
+        request_id, deadline = self._scheduler.new_request(self.more_s)
         request = Atomic(
             request_id, Level.LINEARIZABLE, deadline, [self._key], kind, [body], [condition]
         )

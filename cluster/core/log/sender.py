@@ -39,6 +39,7 @@ STAGE_SHARE: Final = 4
 written meanwhile, but small entries take several times their size in memory."""
 DISK_BYTES_S: Final = 8 << 20
 """A round gets a further second for so many bytes that an owner has to save."""
+DELAYS_AVERAGED: Final = 8
 
 
 class LogSender:
@@ -47,6 +48,7 @@ class LogSender:
     Attributes:
         urgent: the owners that the present round waits for.
         give_up_at: when that round fails. Large transfers that make progress put it off.
+        more_s: the time that a round gets for slow disks.
         large_bytes: the size of the last entry that needed several messages.
     """
 
@@ -64,6 +66,7 @@ class LogSender:
         self._traced: Sequence[int] = ()
         self.give_up_at, self._wakes_at = -inf, inf
         self.large_bytes = self._shared = 0
+        self.more_s = 0.0
         self._number = 0
         """Of the last request to any owner."""
         self._flows: Final = {host.node: self._timers.start(self._keep_times())}
@@ -108,7 +111,8 @@ class LogSender:
     ) -> float:
         """Ask some owners at once, and let the others follow. Returns when answers are late."""
         self.urgent, self._traced, late_at = urgent, traced, now + LAG_S
-        self.give_up_at = now + self._host.limits.timeout_s + size_bytes / DISK_BYTES_S
+        timeout_s = self._host.limits.timeout_s + self.more_s
+        self.give_up_at = now + timeout_s + size_bytes / DISK_BYTES_S
         for follower in self._quorum.followers.values():
             follower.needed = self._number + 1
             if follower.status and follower.status.last == self._log.applied:
@@ -155,6 +159,7 @@ class LogSender:
             follower.delay_s = min(self._timers.now - request.sent_at, DELAY_MAX_S)
             if status.last == request.last:  # under load, a distant owner never has the latest one
                 follower.current_at = max(follower.current_at, request.sent_at)
+            follower.mean_delay_s += (follower.delay_s - follower.mean_delay_s) / DELAYS_AVERAGED
         if before and (before.received != status.received and status.received[1]):
             self._extend(0)
         if follower.node in self.urgent:

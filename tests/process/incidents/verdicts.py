@@ -27,7 +27,7 @@ ROUTINE = frozenset({
     "has_all_its_partitions", "redirects_clients", "stops_redirecting_clients",
     "pushes_newer_records_to", "pulls_newer_records_from", "fails_to_deliver_batches_of_hints_to",
     "hears_that_clients_reach", "leaves_out_failed_calls", UNKNOWN, "wait", "connecting", "error",
-    "counts_as_in_sync", "copies_database",
+    "counts_as_in_sync", "copies_database", "seeks_leader",
 })  # fmt: skip
 """Codes that blame nobody."""
 FAILED_CALLS = frozenset({"requests succeed", "requests_fail", "client_call"})
