@@ -18,6 +18,7 @@ from chaos._selftest.finite_queue.episodes import RESOURCE_EPISODES
 from chaos._selftest.finite_queue.outages import LASTING_EPISODES
 from chaos._selftest.finite_queue.restarts import SAFE_RESTARTS
 from chaos._selftest.finite_queue.sizes import FULL, QueueSizes
+from chaos._selftest.finite_queue.slowness import SLOW_EPISODES
 from chaos._selftest.finite_queue.trial import (
     BULK,
     NOTICED_S,
@@ -33,6 +34,7 @@ from chaos.world import World
 _EPISODES: Final[tuple[QueueEpisode, ...]] = (
     *LASTING_EPISODES,
     *RESOURCE_EPISODES,
+    *SLOW_EPISODES,
     SAFE_RESTARTS,
     CACHE_BESIDE_QUEUE,
 )  # fmt: skip
