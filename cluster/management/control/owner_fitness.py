@@ -100,7 +100,9 @@ def _trouble(name: NodeId, status: _Body, epoch: int) -> str:
 
 def _log_trouble(name: NodeId, logs: Mapping[NodeId, _Body]) -> str:
     """Why a node cannot commit in a database, given what each node reports about that."""
-    running = {node: log for node, log in logs.items() if log["commits"] and not log["is_halted"]}
+    running = {
+        node: log for node, log in logs.items() if log["commits"] and not log.get("is_halted")
+    }
     if name not in running:
         return "is incomplete or stopped"
     if failure := logs[name]["disk_failure"]:

@@ -12,7 +12,7 @@ from actors.testing import virtual
 from cluster.core.log.replica import LogReplica
 from cluster.errors import Unavailable
 from cluster.gateway import topics
-from cluster.management.control import owner_fitness
+from cluster.management.control import api, owner_fitness
 from tests.cli.backups.test_backup import run
 from tests.cluster.ring.test_ordered_rows import DISKS
 from tests.management.test_ordered_logs import led_by_n1
@@ -111,11 +111,18 @@ async def test_all_nodes_of_a_busy_cluster_with_a_distant_owner_are_safe():
 
 
 @virtual()
-async def test_owners_that_cannot_probe_their_disks_are_judged_by_their_reports():
+async def test_owners_on_the_last_release_are_judged_by_their_reports():
     known = [each for each in topics.ARGUMENTS["report"] if each.name != "sync"]
+
+    def old_log_body(state, real=api.log_body):
+        return {name: each for name, each in real(state).items() if not name.startswith("is_")}
+
     async with ordered(**DISKS) as (cluster, connect):
         link, _, third = await led_by_n1(cluster, connect)
-        with patch.dict(topics.ARGUMENTS, report=known):  # as in release 0.11.0
+        with (
+            patch.dict(topics.ARGUMENTS, report=known),
+            patch.object(api, "log_body", old_log_body),
+        ):
             assert await reasons(cluster) == {}
             cluster.disks[third].break_down(0.0, errno.ENOSPC)
             assert await say(link, "INCR count") == 1
