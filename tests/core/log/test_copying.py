@@ -10,7 +10,8 @@ from msgpack import packb
 from cluster.core.log.changes import CLEAR, apply_chunk
 from cluster.core.log.copying import OutgoingCopy
 from cluster.core.log.entries import START, Image, LogEntry, Position
-from cluster.core.log.messages import LogCopy, LogStatus
+from cluster.core.log.messages import LogAppend, LogCopy, LogStatus, pieces_of
+from cluster.core.log.relays import DIRECT
 from cluster.core.log.table import RowTable
 from tests.core.log.kit.checker import check
 from tests.core.log.kit.toy_world import LIMITS, led_by_n1
@@ -31,7 +32,10 @@ def full_world():
         nonlocal free_at
         if function != world.deliver or arguments[1] != "n3":
             return real(function, *arguments)
-        free_at = max(free_at, world.now) + len(getattr(arguments[2], "message", arguments[2])) / LINK_BYTES_S
+        free_at = (
+            max(free_at, world.now)
+            + len(getattr(arguments[2], "message", arguments[2])) / LINK_BYTES_S
+        )
         return heappush(world.events, (free_at, next(world.order), function, arguments))
 
     world.later = later
@@ -85,6 +89,19 @@ def test_an_owner_that_halts_while_it_is_full_stops_counting():
     world.is_lost = lambda sender, *_: sender == "n3"  # its link stays up
     world.run_for(3)
     assert not world.nodes["n1"].replication.is_full
+
+
+@pytest.mark.parametrize("is_full", [False, True])
+def test_only_a_full_follower_applies_a_small_entry_at_once(is_full):
+    world = led_by_n1()
+    world.full.update(["n3"] * is_full)
+    replica = world.replica("n3")
+    term, index = last = replica.log.last
+    entry = LogEntry(last, Position(term, index + 1), index, [packb({b"a": None})])
+    members, pieces = replica.members, [*pieces_of([entry])]
+    append = LogAppend(term, replica.log.origin, 999, last, index + 1, 0, members, 0, pieces)
+    replica.on_append("n1", append, DIRECT)
+    assert (b"a" not in world.rows("n3")) is is_full
 
 
 def test_an_owner_of_the_last_release_gets_one_image_without_changes(monkeypatch):

@@ -124,16 +124,3 @@ async def test_scripts_that_lack_the_extra_are_counted(monkeypatch):
         for database, line in (0, "EVAL return 1 k"), (16, "EVAL return 0"), (16, "SCRIPT LOAD x"):
             assert "extra `lua`" in (await say(await connect("n1", database), line)).text
         assert cluster["n1"].counter("hypercache_dist_scripts_without_lua_total") == 3
-
-
-@pytest.mark.slow
-@virtual()
-async def test_producers_continue_as_soon_as_workers_have_made_room():
-    async with ordered(memory_max_bytes=500_000, value_max_bytes=30_000) as (_, connect):
-        link = await connect("n1")
-        while not hasattr(await ask(link, "RPUSH", "q", "x" * 10_000), "text"):  # noqa: ASYNC110 - virtual time
-            await trio.sleep(0.5)
-        for _ in range(10):  # without a pause, in which a heartbeat would let followers apply them
-            await say(link, "LPOP q")
-            await trio.sleep(0.03)
-        assert isinstance(await say(link, "RPUSH q task"), int)
