@@ -11,7 +11,7 @@ import attrs
 
 from cluster.core.log.comparison import RowComparison
 from cluster.core.log.copying import OutgoingCopy
-from cluster.core.log.entries import Position
+from cluster.core.log.entries import START, Position
 from cluster.core.log.flows import Flow
 from cluster.core.log.follower import (
     DELAY_MAX_S,
@@ -49,7 +49,8 @@ class LogSender:
         urgent: the owners that the present round waits for.
         give_up_at: when that round fails. Large transfers that make progress put it off.
         more_s: the time that a round gets for slow disks.
-        large_bytes: the size of the last entry that needed several messages.
+        last_large: of the last entry that needed several messages, the position before it and
+            its size. It is kept in addition for an owner that catches up.
     """
 
     def __init__(
@@ -65,7 +66,7 @@ class LogSender:
         self.urgent: Sequence[NodeId] = ()
         self._traced: Sequence[int] = ()
         self.give_up_at, self._wakes_at = -inf, inf
-        self.large_bytes = self._shared = 0
+        self.last_large, self._shared = (START, 0), 0
         self.more_s = 0.0
         self._number = 0
         """Of the last request to any owner."""
@@ -98,8 +99,10 @@ class LogSender:
             self._replica.trim(self._shared if followers else self._log.committed)
             return
         backlog_bytes = min(self._log.table.size_bytes, self._host.memory.growth_bytes())
+        previous, large_bytes = self.last_large
+        more_bytes = max(large_bytes if self._log.has(previous) else 0, backlog_bytes)
         is_copying = any(each.copy for each in followers)  # its old position says nothing
-        self._replica.trim(0 if is_copying else self._shared, max(self.large_bytes, backlog_bytes))
+        self._replica.trim(0 if is_copying else self._shared, more_bytes)
         for follower in followers:
             if follower.copy and not self._log.has(follower.copy.position):
                 follower.suspend()

@@ -81,6 +81,17 @@ def test_a_stalled_receiver_is_not_full_for_its_leader_which_drops_the_copy():
     assert replication.followers["n3"].copy is None
 
 
+def test_a_large_entry_raises_the_backlog_only_while_it_is_kept():
+    world = full_world()
+    world.run_until(lambda: world.replica("n3")._copied[1] > 1)
+    world.still_until["n3"] = world.now + 60
+    world.write(b"large", bytes(50_000))
+    assert world.replica("n1").log.entries_bytes > 50_000
+    for number in range(40):
+        overwrite(world, number)
+    assert world.replica("n1").log.entries_bytes <= 40_000
+
+
 def test_an_owner_that_halts_while_it_is_full_stops_counting():
     world = led_by_n1()
     world.full.add("n3")
