@@ -167,7 +167,7 @@ class ValueTooLarge(ClusterError):
 
 
 class StoreFull(ClusterError):
-    """The node has no memory left for a write (`--memory-max`, `--eviction`).
+    """The node has no memory (`--memory-max`, `--eviction`) or disk space left for a write.
 
     Eviction is disabled or cannot keep up, or state has used up its share of the memory. Nothing
     was done. Reads, deletes and writes that shrink a value still work.

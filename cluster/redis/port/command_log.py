@@ -69,7 +69,7 @@ _OUTCOMES: Final = {
 _REASONS: Final = {
     "unavailable": "too few nodes can be reached",
     "overloaded": "the node is overloaded",
-    "full": "a node has no memory left for the command",
+    "full": "a node has no memory or disk space left for the command",
     "execabort": "the transaction was discarded, as one of its commands was refused",
     "noauth": "the client has not authenticated",
     "noperm": "the client's identity lacks the permission for this command or key",
