@@ -9,8 +9,8 @@ from chaos.checkers.phrases import moment
 from chaos.history.violation import ALLOWANCES, Violation
 
 FILES_FACTOR: Final = 3
-FILES_FIXED_BYTES: Final = 5 << 20
-"""A log of 4 MiB is not compacted, and the journal needs some room too."""
+FILES_FIXED_BYTES: Final = 1 << 20
+"""For the journal, and the hundredth of a small disk that a log may always take."""
 RECORDS_FACTOR: Final = 1.1
 """By how much concurrent writes may overshoot `--memory-max`."""
 PLANNED_FACTOR: Final = 1.5

@@ -433,7 +433,7 @@ KINDS: Final[Mapping[str, Callable[[Scene], list[PlanStep]]]] = {
 The kinds without steps here are loads and trials, which are added elsewhere.
 """
 
-OFF: Final = frozenset({"duplicate_requests", ONLY_ORDERED, FINITE_QUEUE})
+OFF: Final = frozenset({"duplicate_requests", ONLY_ORDERED})
 """Kinds that are drawn only on demand.
 
 The product is known to fail with `duplicate_requests`: the second copy of a request may be refused
