@@ -62,8 +62,8 @@ async def _grow(trial: QueueTrial, _sick: str) -> None:
     name, *expiry = trial.rng.choice((["HEXPIRE", "3600"], ["HGETEX", "EX", "3600"]))
     growths: list[list[Command]] = [
         [[name, key, *expiry, "FIELDS", len(FIELDS), *FIELDS] for key in hashes],
-        [["SETBIT", f"{key}-new", 8 * BULK_BYTES, 1] for key in hashes],
-        [["COPY", key, f"{key}-new"] for key in hashes],
+        [["SETBIT", f"{key}-bits", 8 * BULK_BYTES, 1] for key in hashes],
+        [["COPY", key, f"{key}-copy"] for key in hashes],
     ]
     await trial.set_backlog(0.4)
     await trio.sleep(NOTICED_S)
@@ -75,7 +75,9 @@ async def _grow(trial: QueueTrial, _sick: str) -> None:
         for command in chain.from_iterable(growths):
             await caller.send(CallKind.ADD, command)
         await trio.sleep(1.0)
-        await caller.send(CallKind.FREE, ["DEL", *hashes, *(f"{key}-new" for key in hashes)])
+        await caller.send(
+            CallKind.FREE, ["DEL", *(key + end for key in hashes for end in ("", "-bits", "-copy"))]
+        )
 
 
 async def _export(trial: QueueTrial, sick: str) -> None:
