@@ -62,6 +62,7 @@ def queue_scenario(
         world.sample_s = SAMPLE_S
         for node in world.nodes:
             world.limit_disk(node, sizes.disk_bytes)
+        await trio.sleep(NOTICED_S)
         trial = QueueTrial(world, sizes)
         world.spawn(trial.sample)
         async with trio.open_nursery() as nursery:

@@ -60,7 +60,9 @@ def test_some_default_plans_end_with_the_trial_and_are_otherwise_unchanged():
     ],
 )
 def test_a_default_plan_fails_if_its_trial_does(verdicts, shown):
-    runs = [Run(scenario="swarm", seed=1, nodes=3, verdict=each) for each in verdicts]
+    runs = [
+        Run(scenario="swarm", seed=1, nodes=3, simulated=True, verdict=each) for each in verdicts
+    ]
     plan = attrs.evolve(draw(1), kinds=("drop", FINITE_QUEUE))
     with patch.object(judge, "run_simulated", side_effect=runs) as running:
         assert judge.play_plan(plan).run is runs[shown]
