@@ -1,5 +1,6 @@
 """Episodes that strain disks, memory and links. `play` lists these and all others."""
 
+from collections.abc import Sequence
 from contextlib import suppress
 from itertools import chain
 from typing import Final
@@ -18,6 +19,8 @@ from chaos._selftest.finite_queue.trial import (
 from chaos.clients.redis.link import Command
 from cluster.errors import ClusterError
 
+MEASURED_S: Final = 2.0
+"""Seconds in which a leader learns that the disks have less room."""
 BITMAPS: Final = 6
 BYTES_PER_HASH: Final = 500_000
 FIELDS: Final = [f"{number:x}" for number in range(2000)]
@@ -113,31 +116,40 @@ async def _copy_slowly(trial: QueueTrial, sick: str) -> None:
             await trial.demand_catching_up([sick], link_bytes_s - write_bytes_s)
 
 
+async def _leave_free(trial: QueueTrial, nodes: Sequence[str], share: float) -> None:
+    """Shrink disks, as another program's files do, until this share of the data would still fit."""
+    world = trial.world
+    for node in nodes:
+        space = await world.cluster.disks[node].space()
+        free_bytes = min(space.free_bytes, round(share * trial.data_bytes))
+        world.limit_disk(node, space.size_bytes - space.free_bytes + free_bytes)
+
+
 async def _fill_one_disk(trial: QueueTrial, sick: str) -> None:
     """The other owners have as much room as before, so they must accept as much."""
-    world = trial.world
-    free_bytes = round(trial.rng.choice((0.0, 0.1, 0.7)) * trial.data_bytes)
-    world.limit_disk(sick, world.cluster.disks[sick].used_bytes + free_bytes)
+    await _leave_free(trial, [sick], trial.rng.choice((0.0, 0.1, 0.7)))
     async with trial.churning(1, 0.3):
         await trio.sleep(NOTICED_S)
         if trial.sizes.nodes > 1:
             async with trial.demanding(f"beside the small disk of {sick}", without=sick):
                 await trio.sleep(NOTICED_S)
-    world.limit_disk(sick, trial.sizes.disk_bytes)
+    trial.world.limit_disk(sick, trial.sizes.disk_bytes)
 
 
 async def _fill_all_disks(trial: QueueTrial, sick: str) -> None:
-    """Leave room for one image of the rows, but not for their allowance."""
+    """Pushes may be refused, but all else has to work, also after a restart."""
     world = trial.world
-    free_bytes = round(trial.rng.uniform(1.2, 1.6) * trial.data_bytes)
-    for node in world.nodes:
-        world.limit_disk(node, world.cluster.disks[node].used_bytes + free_bytes)
-    await trio.sleep(NOTICED_S)
-    async with trial.demanding("on disks that another program fills", is_squeezed=True):
+    await _leave_free(trial, world.nodes, trial.rng.choice((0.0, 0.3, 1.4)))
+    await trio.sleep(MEASURED_S)
+    async with trial.demanding("on disks that another program has filled", is_squeezed=True):
         await trial.set_backlog(FULL if trial.sizes.is_disk_tight else 0.5)
         async with trial.client(sick) as caller:
             await caller.export()
-        await trio.sleep(NOTICED_S)
+    for node in await world.power_cut(*trial.rng.choice(([sick], world.nodes))):
+        await world.restart(node)
+    await trial.demand_catching_up(world.nodes)
+    async with trial.demanding("after a restart on such disks", is_squeezed=True):
+        await trial.set_backlog(0.0)
     for node in world.nodes:
         world.limit_disk(node, trial.sizes.disk_bytes)
 
@@ -155,5 +167,5 @@ RESOURCE_EPISODES: Final = (
     ),
     QueueEpisode("slow_copy", "the node returns over a slow link", _copy_slowly, needs_peers=True),
     QueueEpisode("one_disk_fills", "another program fills the node's disk", _fill_one_disk),
-    QueueEpisode("all_disks_fill", "another program nearly fills all disks", _fill_all_disks),
+    QueueEpisode("all_disks_fill", "another program fills all disks", _fill_all_disks),
 )

@@ -255,9 +255,11 @@ async def roles_in(world: SimulatedWorld) -> dict[str, QueueRole]:
 
 
 async def node_with_role(world: SimulatedWorld, role: QueueRole) -> str:
-    """Return an owner with this role, or any node if none has it."""
+    """Return an owner with this role. If there is none, return the node that matters least."""
     roles = await roles_in(world)
-    return next((node for node in roles if roles[node] is role), world.nodes[0])
+    with_role = [node for node in roles if roles[node] is role]
+    followers = [node for node in roles if roles[node] is not QueueRole.LEADER]
+    return (with_role or [x for x in world.nodes if x not in roles] or followers or world.nodes)[0]
 
 
 @attrs.frozen

@@ -83,7 +83,8 @@ def test_an_episode_strikes_the_owner_with_its_role():
     struck = []
 
     async def note(trial, sick):
-        struck.append((await trial.roles())[sick])
+        roles = await trial.roles()
+        struck.append(roles.get(sick, QueueRole.NEITHER))
 
     with patch.dict(EPISODES, note=QueueEpisode("note", "nothing happens", note)):
         assert not violated(*(("note", role) for role in QueueRole), nodes=5)
