@@ -137,9 +137,13 @@ class QueueTrial:
     async def work(self, node: str) -> None:
         """Push and take tasks through one node until the trial is over."""
         pause_s = self.sizes.nodes / TASKS_PER_S
+        lives = self.world.cluster.lives
         async with self.client(node) as caller:
             while not self.is_over.is_set():
+                life = lives.get(node)
                 await trio.sleep(pause_s * caller.client.rng.uniform(0.5, 1.5))
+                if lives.get(node) is not life:  # a connection pool notices that before a call
+                    await caller.client.link.close()
                 await caller.push()
                 await caller.take()
 
@@ -232,7 +236,7 @@ class QueueTrial:
 
     async def _has_reached(self, node: str, index: int) -> bool:
         try:
-            status = await self.world.ask(node, "status")
+            status = await self.world.local_status(node)
         except ClusterError:
             return False
         life = self.world.cluster[node]
@@ -244,7 +248,7 @@ async def roles_in(world: SimulatedWorld) -> dict[str, QueueRole]:
     """Return the role of each owner of `DATABASE`; nothing while no running node leads."""
     for node in world.up():
         with suppress(ClusterError):  # it is starting or stuck, so it does not lead
-            for log in (await world.ask(node, "status"))["logs"]:
+            for log in (await world.local_status(node))["logs"]:
                 if log["database"] == DATABASE and log["leader"] == node:
                     return (
                         dict.fromkeys(log["owners"], QueueRole.NEITHER)
