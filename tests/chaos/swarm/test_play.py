@@ -33,7 +33,7 @@ pytestmark = pytest.mark.swarm
 def quiet(seed, **options):
     """Return the plan of a seed for three nodes, without faults and trials."""
     options = {"virtual_nodes": 256, "replication_factor": 3, **options}
-    trials = "-spare_memory,-full_cache,-lock_line,-long_absence,-founders"
+    trials = "-spare_memory,-full_cache,-lock_line,-long_absence,-founders,-finite_queue"
     plan = draw(seed, chosen_kinds(f"-redis,-ordered,-full_memory,-burst,-uneven,{trials}"))
     return attrs.evolve(plan, steps=(), sites=(), outcast=None, nodes=3, options=options)
 

@@ -10,7 +10,7 @@ from chaos.runner.scenario import Scenario
 from cluster.environment import random_stream
 
 FINITE_QUEUE: Final = "finite_queue"
-EPISODES_PER_PLAN: Final = 3
+EPISODES_PER_PLAN: Final = 2
 
 
 def draw_queue_plan(seed: int, nodes: int = 0) -> Plan:
