@@ -69,8 +69,10 @@ class _CacheUser:
 
     async def check_lists(self) -> None:
         """Demand that each list is whole or absent."""
-        reads = [[["LLEN", key], ["LPOS", key, ELEMENT, "COUNT", 0]] for key in self._lists]
-        answers = await self.ask(CACHE, [["MULTI"], *(x for pair in reads for x in pair), ["EXEC"]])
+        reads = list[Command]()
+        for key in self._lists:
+            reads += ["LLEN", key], ["LPOS", key, ELEMENT, "COUNT", 0]
+        answers = await self.ask(CACHE, [["MULTI"], *reads, ["EXEC"]])
         found = answers[-1] if answers and isinstance(answers[-1], list) else None
         if found is None:
             self.report(f"the cache cannot be read: {answers[-1:]}.")

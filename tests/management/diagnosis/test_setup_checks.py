@@ -167,6 +167,14 @@ def test_a_long_script_is_named(took_s, nodes):
     assert [each.nodes for each in findings if each.check == "scripts are short"] == nodes
 
 
+def test_a_node_that_does_not_report_its_ordered_caches_declares_none():
+    declaring = {"options": {"--resp-ordered-evict": "1"}}
+    findings = diagnose(with_fields(seen_by("n3"), n1=declaring, n2=declaring))
+    (found,) = [each for each in findings if each.word != "ok"]
+    assert "none on n3" in found.seen
+    assert "nothing is evicted" in found.advice
+
+
 def test_options_are_compared_only_among_the_nodes_that_report_them():
     options = {"n1": {"options": {"--a": "1", "--b": "1"}}, "n2": {"options": {"--a": "1"}}}
     assert {each.word for each in diagnose(with_fields(seen_by("n3"), **options))} == {"ok"}

@@ -95,7 +95,7 @@ def test_keys_that_are_used_in_turn_are_all_counted():
 @given(st.lists(st.sampled_from(KEYS), max_size=500))
 def test_a_count_is_never_too_small_while_nothing_ages(keys):
     popularity = Ageless(1 << 4)  # few counters, so that keys share them
-    popularity._count(keys)
+    popularity.count(keys)
     for key in KEYS:
         assert popularity.of(key) >= min(keys.count(key), 255)
 

@@ -10,6 +10,7 @@ evicts. If the queue grows faster than that, n2 becomes full. It then also repor
 """
 
 from collections.abc import Callable, Collection, Mapping
+from math import inf
 from typing import Final
 
 from cluster.core.log.host import NOTED_BYTES
@@ -76,7 +77,7 @@ class CacheShares:
         self._was_short = self._was_full = self.is_making_room = False
         self._reported: Final[dict[int, tuple[int, bool, int]]] = {}
         """By database, the share and the room that its leader was last told unasked."""
-        self._review_at = self._shrunk_at = self._had_room_at = host.clock()
+        self._review_at, self._shrunk_at, self._had_room_at = -inf, inf, inf
 
     def may_evict(self, database: int) -> bool:
         """Whether the owners of a database agree that it is a cache, and on all other caches.
@@ -143,10 +144,9 @@ class CacheShares:
             if disk and table.memory_bytes > share_on_disk(disk):
                 is_full, is_short = is_full or table.memory_bytes > disk.rows_max, True
         has_keys = any(map(can_shrink, caches.values()))
-        if not (has_keys and is_short) or size_bytes < self._size_bytes:
-            self._shrunk_at = now
-        if not (has_keys and is_full):
-            self._had_room_at = now
+        is_stuck = has_keys and is_short and size_bytes >= self._size_bytes
+        self._shrunk_at = min(self._shrunk_at, now) if is_stuck else now
+        self._had_room_at = min(self._had_room_at, now) if has_keys and is_full else now
         gives_up_at = min(self._shrunk_at + STUCK_S, self._had_room_at + WAIT_MAX_S)
         self.is_making_room = has_keys and now < gives_up_at
         self._size_bytes, self._was_full = size_bytes, is_full
