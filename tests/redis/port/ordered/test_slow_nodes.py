@@ -11,7 +11,7 @@ import trio
 from actors.testing import virtual
 from cluster.core.evidence import Reason
 from cluster.redis.ordered.log_reports import LogReports
-from tests.redis.port.ordered.kit import ask, counted, leaders, members, ordered, roles
+from tests.redis.port.ordered.kit import actor_of, ask, counted, leaders, members, ordered, roles
 from tests.redis.port.ports import say
 
 pytestmark = pytest.mark.slow
@@ -103,6 +103,21 @@ async def test_a_load_that_makes_every_leader_late_moves_the_lead_once():
         await mean_s(connect, cluster.names, after_s=15)
         nursery.cancel_scope.cancel()
         assert counted(cluster, "takeovers_total") == 2
+
+
+@virtual()
+async def test_slices_of_long_work_do_not_count_against_a_leader():
+    async def work(scheduler):
+        while True:
+            await trio.sleep(0.05)
+            scheduler.long_work_s += 0.04
+
+    async with led_by_n1() as (cluster, connect), trio.open_nursery() as nursery:
+        nursery.start_soon(work, actor_of(cluster, "n1")._core.scheduler)
+        cluster.network.faults.delay("n1", OTHERS, 0.03, 0.03)
+        await mean_s(connect, OTHERS, after_s=6)
+        nursery.cancel_scope.cancel()
+        assert counted(cluster, "takeovers_total") == 1
 
 
 @virtual()

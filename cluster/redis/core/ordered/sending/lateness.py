@@ -2,7 +2,7 @@
 
 A slow leader may not notice that it is slow, so the nodes that wait for it decide. While their
 batches are slow, they time surveys of all owners. A survey needs no disk and does not wait for
-commands, so long scripts and slow commits do not count. A lost one counts until the next answer.
+commands, so slow commits do not count. A lost one counts until the next answer.
 
 Example: n1 leads, and stalls for 200 ms at a time. n2 gets answers from n1 after 100 ms on average,
 also through n3, and from n3 after 1 ms. After `LATE_FOR_S`, n2 has another owner take over. If n3
@@ -25,7 +25,7 @@ from cluster.core.log.follower import late_after_s
 from cluster.core.log.messages import LogSurvey, LogSurveyed
 from cluster.core.log.relays import DIRECT, send_by
 from cluster.core.log.scheduler import FlowScheduler
-from cluster.core.types import NodeId
+from cluster.core.types import MS_PER_S, NodeId
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 
 SURVEY_PAUSE_S: Final = 0.15, 0.35
@@ -36,6 +36,8 @@ WATCH_S: Final = 8.0
 """How long surveys continue after a slow batch."""
 LATE_FOR_S: Final = 3.0
 """The least time between the first and the last late answer. One stall is no reason to move."""
+LONG_WORK_MAX_S: Final = 0.1
+"""An answer may wait for some slices of a long script. So much of such work is excused."""
 FASTER: Final = 4
 COMPARED_S: Final = 300.0
 """A leader is compared with the replaced one until it is so many times faster, or for so long."""
@@ -63,7 +65,7 @@ class LeaderLateness:
         self._host: Final = host
         self._database: Final = database
         self._surveys: Final = deque[_TimedSurvey](maxlen=SURVEYS_KEPT)
-        self._abilities: Final[dict[NodeId, tuple[int, ...]]] = {}
+        self._answers: Final[dict[NodeId, LogSurveyed]] = {}
         self._leader: NodeId | None = None
         self._late_s = self._replaced_s = 0.0
         """The delay of this leader if it is late, and that of the one before."""
@@ -82,13 +84,19 @@ class LeaderLateness:
 
     def on_surveyed(self, node: NodeId, answer: LogSurveyed, way: NodeId) -> None:
         """Take an owner's answer, which also stands for its earlier ones that were lost."""
-        if any(each.number == answer.number for each in self._surveys):
-            self._abilities[node] = answer.abilities
-            for each in self._surveys:
-                if each.delays_s.get((node, way)) == inf:
-                    each.delays_s[node, way] = self._scheduler.now - each.sent_at
-                if each.number == answer.number:
-                    break
+        if all(each.number != answer.number for each in self._surveys):
+            return
+        excused_s = 0.0
+        if way == DIRECT:
+            before, self._answers[node] = self._answers.get(node, answer), answer
+            if node == self._leader and answer.long_work_ms > before.long_work_ms:
+                worked_s = (answer.long_work_ms - before.long_work_ms) / MS_PER_S
+                excused_s = min(worked_s, LONG_WORK_MAX_S)
+        for each in self._surveys:
+            if each.delays_s.get((node, way)) == inf:
+                each.delays_s[node, way] = max(0.0, self._scheduler.now - each.sent_at - excused_s)
+            if each.number == answer.number:
+                break
 
     def judge(self, leader: NodeId | None) -> Evidence | None:
         """Return the evidence if the leader should be replaced, or else send the next survey."""
@@ -113,7 +121,8 @@ class LeaderLateness:
             delay_s = min(fmean(self._delays_s(leader, way)) for way in (DIRECT, *relays))
             self.is_prompt = delay_s <= limit_s
             self._late_s = 0.0 if self.is_prompt else delay_s
-            if delay_s * FASTER < self._replaced_s or self._scheduler.now >= self._compared_until:
+            is_faster = self.is_prompt and delay_s * FASTER < self._replaced_s
+            if is_faster or self._scheduler.now >= self._compared_until:
                 self._replaced_s = 0.0
             is_lasting = late_at and late_at[-1] - late_at[0] >= LATE_FOR_S
             if is_lasting and self._late_s > late_after_s(self._replaced_s):
@@ -133,8 +142,9 @@ class LeaderLateness:
 
     def _majority_delay_s(self, leader: NodeId, owners: Sequence[NodeId]) -> float:
         """Return how soon a majority of the owners answers that could do the leader's work."""
-        needed = self._abilities.get(leader, ())
-        able = [x for x in owners if x != leader and self._abilities.get(x, needed) >= needed]
+        abilities = {node: each.abilities for node, each in self._answers.items()}
+        needed = abilities.get(leader, ())
+        able = [x for x in owners if x != leader and abilities.get(x, needed) >= needed]
         delays_s = sorted([_mean_at_most(self._delays_s(each, DIRECT)) for each in able])
         return delays_s[len(owners) // 2] if len(able) > len(owners) // 2 else inf
 
