@@ -37,7 +37,7 @@ class RowMemory:
             if that is unknown.
         free_bytes: returns how much more the process may allocate without using its reserve.
         disk_room: returns the room for a database on the disk; None while there is plenty.
-        disk_failure: returns why the journal, which has the registers, fails; empty if it works.
+        disk_trouble: returns why the journal cannot save registers now; empty if it can.
     """
 
     note_use: Callable[[int], None] = lambda _: None
@@ -49,4 +49,4 @@ class RowMemory:
     size_of: Callable[[NodeId], int | None] = lambda _: None
     free_bytes: Callable[[], int] = lambda: UNLIMITED_BYTES
     disk_room: Callable[[int], DiskRoom | None] = lambda _: None
-    disk_failure: Callable[[], str] = lambda: ""
+    disk_trouble: Callable[[], str] = lambda: ""

@@ -502,7 +502,7 @@ class RowRoom:
     caches: tuple[tuple[str, tuple[int, ...]], ...] = ()
     """See `MemorySizes`."""
     disk_room: DiskRoom | None = None
-    disk_failure: str = ""
+    disk_trouble: str = ""
 
 
 @attrs.frozen

@@ -22,8 +22,7 @@ class DiskAccount:
 
     Attributes:
         row_room: for the ordered databases; None while there is plenty.
-        failure: the error with which the journal fails; empty if it works.
-        on_change: called when these change for another reason than the data.
+        on_change: called when that changes for another reason than the data.
     """
 
     def __init__(
@@ -41,7 +40,6 @@ class DiskAccount:
         self._use = DiskUse()
         self._tables: Mapping[int, int] = {}
         self.row_room: DiskRoom | None = None
-        self.failure = ""
         self.on_change: Callable[[], None] = lambda: None
         gauges: list[tuple[str, str, Callable[[], int]]] = [
             ("size_bytes", "Size of the disk of --data-dir.", lambda: self._use.size_bytes),
@@ -66,12 +64,10 @@ class DiskAccount:
 
     def on_flush(self, use: DiskUse) -> None:
         """Take the journal's last measurement. The records may have changed, too."""
-        failure = self._ledger.saved.failure
-        if use is not self._use or self.row_room or failure != self.failure:
-            before = self._recovery.sizes.disk_bytes, self.failure
-            self._use, self.failure = use, failure
+        if use is not self._use or self.row_room:
+            self._use, before_bytes = use, self._recovery.sizes.disk_bytes
             self._apply()
-            if before != (self._recovery.sizes.disk_bytes, failure):
+            if self._recovery.sizes.disk_bytes != before_bytes:
                 self.on_change()
 
     def on_tables(self, tables: Mapping[int, int]) -> None:

@@ -61,6 +61,7 @@ class RowAccount:
         self._was_full = is_full
         has_import_room = limit is None or limit.has_room_for_imported_rows()
         sizes = self._sizes.known()
+        trouble = "" if self._replicas.disk is None else self._replicas.disk.trouble()
         if disk := self._disk:
             disk.on_tables(held.tables)
             disk.on_change = partial(self.on_held, held)
@@ -68,6 +69,6 @@ class RowAccount:
             RowRoom(
                 is_full, is_overrun, room_bytes, free_bytes, sizes, row_bytes_max, has_import_room,
                 (*self._sizes.caches.items(),) if self._has_caches else (),
-                disk.row_room if disk else None, disk.failure if disk else "",
+                disk.row_room if disk else None, trouble,
             )
         )  # fmt: skip

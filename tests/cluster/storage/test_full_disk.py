@@ -199,7 +199,7 @@ async def test_all_commands_fail_promptly_while_the_only_disk_is_failing(failure
         for command, limit_s in ("SET key new", 3), ("SET other 1", 0.1), ("GET key", 0.1):
             with trio.fail_after(limit_s):
                 answer = await say(await connect("n1"), command)
-            assert f"its disk works again ({os.strerror(failure)})" in answer.text
+            assert f"its disk is failing ({os.strerror(failure)})" in answer.text
         repair()
         await trio.sleep(3)
         assert await say(link, "INCR count") == 1

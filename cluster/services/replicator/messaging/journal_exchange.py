@@ -60,7 +60,7 @@ class JournalExchange:
             time: the time of the current batch.
             trace: the node's trace.
             on_saved: called once the ledger has recorded a save, before any reply is sent.
-            on_disk: called with the last measurement of the disk, at each report and flush.
+            on_disk: called with the last measurement of the disk, before each flush.
             send_released: sends released replies. Its last argument is `ChangesSaved.disk_s`.
         """
         self._answers: Final = answers
@@ -76,7 +76,6 @@ class JournalExchange:
         """When to look for held replies that are overdue."""
         self._on_saved: Final = on_saved
         self._on_disk: Final = on_disk
-        self._disk = DiskUse()
         self._send_released: Final = send_released
         self._open_question: _OpenQuestion | None = None
 
@@ -104,10 +103,8 @@ class JournalExchange:
         """Defer a request until the batch ends, so that the journal never sees a partial batch."""
         self._open_question = _OpenQuestion(question, ctx.message_id)
         if isinstance(question, BeginTurn):
-            self._disk = question.disk
-            if question.saved is None:
-                self._on_disk(self._disk)
-            else:
+            self._on_disk(question.disk)
+            if question.saved is not None:
                 self.on_saved(ctx, question.saved)
 
     def answer_question(self, ctx: Context[JournalAnswerDue]) -> None:
@@ -140,7 +137,6 @@ class JournalExchange:
     def on_saved(self, ctx: Context[Never], report: ChangesSaved) -> None:
         """Record a completed save, and send the replies that waited for it."""
         self._ledger.note_saved(report)
-        self._on_disk(self._disk)
         self._on_saved()
         for batch in self._held.release(report.flush):
             self._send_released(ctx, batch, report.disk_s)
