@@ -620,7 +620,7 @@ class SimulatedWorld(World):
         """Resize the disk of a node."""
         if self.node(node) not in self.cluster.disks:
             super().limit_disk(node, size_bytes)  # raises, since there is no disk
-        if not isinstance(size_bytes, int) or size_bytes < 0:
+        if type(size_bytes) is not int or size_bytes < 0:
             raise NotPossible(f"limit_disk needs a number of bytes, not {size_bytes!r}")
         self.cluster.limit_disk(node, size_bytes)
         self.event("fault", f"the disk of {node} has room for {size_bytes:,} bytes", node)

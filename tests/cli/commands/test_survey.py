@@ -142,7 +142,7 @@ async def test_ring():
         body = {"epoch": 1, "digest": "ff", "phase": "stable", "nodes": nodes, "change": None}
         return body | ({"partition": 7, "owners": ["n1", "n2"]} if arguments else {})
 
-    world = World(nodes={"127.0.0.1:7946": {"ring": ring}})
+    world = World(nodes={"127.0.0.1:7946": {"ring": ring, "databases": {"databases": []}}})
     assert (await world.run("ring")).out == b"node\tcopies\tprimaries\tweight\nn1\t256\t128\t2.0\n"
     assert (await world.run("ring", "k")).out.endswith(b"partition 7: n1, n2\n")
     assert json.loads((await world.run("ring", "\udcff", "--json")).out)["owners"] == ["n1", "n2"]
