@@ -27,6 +27,8 @@ LOOKALIKES = {
     # files that users write or build
     *("conftest.py", "crash.py", "dist/", "drain.env", "old_shop.py", "shop.py"),
     *("costs/jobs.py", "manage.py", "sales/jobs.py", "cluster/services/census.py"),
+    # a file of a data directory
+    "journal.reserve",
     # an attribute of FastAPI
     "app.state",
     # IDs of Django checks
