@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from cluster.core.journal.disk_budget import JOURNAL_MULTIPLE
+from cluster.core.disk_budget import JOURNAL_MULTIPLE
 from cluster.core.telemetry.load import BUSY_MAX, LOSS_COST, busy_after_loss
 from cluster.management.diagnosis.data_checks import DISK_SHARE_MAX
 from cluster.management.diagnosis.load_checks import RESIDENT_SHARE_MAX, UNLIMITED_SHARE_MAX

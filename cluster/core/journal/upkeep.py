@@ -16,7 +16,6 @@ import attrs
 
 from cluster.core.journal.disk_space import DiskUse
 from cluster.core.journal.flushes import BeginTurn, ChangesSaved
-from cluster.core.log.allowance import spare_bytes
 
 SEGMENT_BYTES: Final = 64 << 20
 
@@ -25,7 +24,8 @@ LIMIT: Final = 2.35
 a compaction. The changes in one flush are extra."""
 
 SMALL_BYTES: Final = 4 << 20
-"""Journals up to this size are not compacted because of `LIMIT`, unless the disk is small."""
+SMALL_SHARE: Final = 128
+"""A journal is not compacted while it is within both that size and this share of its disk."""
 
 RECORD_BYTES: Final = 5
 PARTITION_BYTES: Final = 64
@@ -74,7 +74,7 @@ class Sizes(Protocol):
 def is_due(asked: BeginTurn, records: int, table_bytes: int, changed: int) -> bool:
     """Return whether to start a compaction now. See `saved_at_once` for the arguments."""
     journal_bytes = asked.journal_bytes
-    if journal_bytes <= min(SMALL_BYTES, spare_bytes(asked.disk.size_bytes)):
+    if journal_bytes <= min(SMALL_BYTES, asked.disk.size_bytes // SMALL_SHARE):
         return False
     # The changes expected during the compaction, as a fraction of the table.
     meanwhile = changed / saved_at_once(records, table_bytes, changed)

@@ -10,7 +10,7 @@ from cluster.core.types import NodeId
 
 
 class DiskRoom(NamedTuple):
-    """The room for a database on a disk that is filling up; see `journal.disk_budget`."""
+    """The room for a database on a disk that is filling up; see `core.disk_budget`."""
 
     rows_max: int
     """The memory of its rows above which the disk is full."""

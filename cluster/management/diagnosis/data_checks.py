@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from cluster.client.control.answers import replicas_per_key
-from cluster.core.journal.disk_budget import JOURNAL_MULTIPLE
+from cluster.core.disk_budget import JOURNAL_MULTIPLE
 from cluster.core.journal.disk_errors import DAMAGE_RUNBOOK
 from cluster.core.reserved_keys import DATABASES
 from cluster.core.ring.plan import lone_founder_advice

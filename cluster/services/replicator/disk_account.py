@@ -1,9 +1,9 @@
-"""Applies the node's disk budget (`core.journal.disk_budget`), and publishes it as metrics."""
+"""Applies the node's disk budget (`core.disk_budget`), and publishes it as metrics."""
 
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from cluster.core.journal.disk_budget import DiskBudget
+from cluster.core.disk_budget import DiskBudget
 from cluster.core.journal.disk_space import DiskUse
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.log.memory import DiskRoom

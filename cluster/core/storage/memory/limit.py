@@ -86,7 +86,7 @@ class NoRoomError(CoreError):
 
 
 class DiskLimit(NamedTuple):
-    """The limit that a node's disk sets for its records; see `journal.disk_budget`."""
+    """The limit that a node's disk sets for its records; see `core.disk_budget`."""
 
     room_bytes: int
     """How many more bytes of records fit; negative if there are too many."""

@@ -19,7 +19,7 @@ from cluster.core.storage.memory.container import NEAR_BYTES
 from cluster.core.storage.memory.sizing import WORKERS_SHARE
 
 JOURNAL_MULTIPLE: Final = 2.5
-"""The journal takes this many times its records; see `upkeep`."""
+"""The journal takes this many times its records; see `journal.upkeep`."""
 TIGHT_LOGS: Final = 0.8
 """The part of their allowance that logs need when space is short."""
 EXHAUSTED_SHARE: Final = 4
