@@ -10,7 +10,7 @@ from cluster.redis.core.ordered.budget import BudgetAccess
 from cluster.redis.core.ordered.commands.database import runs
 from cluster.redis.core.ordered.transactions import Ending, Transaction, TransactionKind
 from tests.redis.core.ordered.kit import hostile
-from tests.redis.core.ordered.kit.calm import calm
+from tests.redis.core.ordered.kit.calm import calm, hand_over
 from tests.redis.core.ordered.test_needless_costs import LIMITS
 
 RESERVE = 1_500
@@ -50,18 +50,19 @@ REMOVING = (
 
 
 class Node:
-    """One node with some keys of each type. It is full once `bytes_max` is exceeded."""
+    """A node with some keys of each type. It and its peers are full beyond `bytes_max`."""
 
-    def __init__(self, monkeypatch):
+    def __init__(self, monkeypatch, names=("n1",)):
         monkeypatch.setattr(hostile, "LIMITS", LIMITS)
         self.used_bytes, self.bytes_max = 0, 1 << 40
         memory = RowMemory(
             note_use=lambda size_bytes: setattr(self, "used_bytes", size_bytes),
             is_full=lambda: self.used_bytes > self.bytes_max,
+            has_import_room=lambda: True,
             growth_bytes=lambda: self.bytes_max - self.used_bytes,
         )
         budget = BudgetAccess(reserve_bytes=lambda: RESERVE)
-        self.world = calm(names=("n1",), owners=("n1",), memory=memory, budget=budget)
+        self.world = calm(names=names, owners=names, memory=memory, budget=budget)
         self.table = self.world.logs["n1"][16].table
         names = " ".join(map(str, range(COUNT)))
         pairs = " ".join(f"{each} {each}" for each in range(COUNT))
@@ -74,11 +75,11 @@ class Node:
         self.bytes_max = -1
         return self.table.memory_bytes
 
-    def say(self, *lines):
+    def say(self, *lines, is_import=False):
         """Return the answer to the last command of a transaction, or "OOM"."""
         kind = TransactionKind.WHOLE if len(lines) > 1 else TransactionKind.PIPELINE
         refusals = self.world.counts.refused_full
-        transaction = Transaction([line.encode().split() for line in lines], kind)
+        transaction = Transaction([x.encode().split() for x in lines], kind, is_import=is_import)
         entry = self.world.submit_transaction("n1", transaction, 16)
         while "ending" not in entry:
             self.world.run_for(0.001)
@@ -168,3 +169,38 @@ def test_workers_drain_queues_after_other_writes_have_used_the_reserve(node):
         assert node.say("xack x g " + " ".join(ids)) == len(ids)
         delivered += ids
     assert len(delivered) == COUNT
+
+
+@pytest.mark.parametrize("way", ["another leader", "an import"])
+def test_workers_drain_a_backlog_that_has_grown_in_another_way(monkeypatch, way):
+    node = Node(monkeypatch, ("n1", "n2", "n3"))
+    node.fill()
+    assert node.say("rpush l x") == "OOM"
+    node.bytes_max = 1 << 40
+    if way == "another leader":
+        hand_over(node.world, "n1", "n2")
+    assert node.say("rpush backlog " + "x " * 500, is_import=way == "an import") == 500
+    node.fill()
+    if way == "another leader":
+        hand_over(node.world, "n2", "n1")
+    assert node.say("lmove backlog running left left") == b"x"
+    assert node.say("xreadgroup group g worker count 1 streams x >") != "OOM"
+
+
+def test_a_takeover_does_not_renew_the_reserve(monkeypatch):
+    node = Node(monkeypatch, ("n1", "n2", "n3"))
+    node.fill()
+    lines = (line_of("lmove l {new} left left", number) for number in range(COUNT))
+    for is_first in (True, False):
+        for leader, successor in (("n1", "n2"), ("n2", "n1")):
+            assert (node.say(next(lines)) != "OOM") is is_first
+            assert any(node.say(line) == "OOM" for line in lines)
+            hand_over(node.world, leader, successor)
+
+
+def test_a_stored_answer_does_not_use_the_reserve(node):
+    node.say("xgroup create large g 0 mkstream", *["xadd large * f " + "v" * RESERVE] * 4)
+    node.fill()
+    assert any(node.say("xadd x * f v") == "OOM" for _ in range(COUNT))
+    for _ in range(2):
+        assert node.say("xreadgroup group g worker count 2 streams large >") != "OOM"
