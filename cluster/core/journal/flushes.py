@@ -46,7 +46,7 @@ class BeginTurn:
         journal_bytes: total size of all segments.
         again_from: the next partition to compact; None if no compaction is in progress.
         disk: the last measurement of the disk; the same object until the next one.
-        free_bytes: the free space in that measurement, less what the journal has grown by since.
+        free_bytes: how much the journal can still grow.
         is_incomplete: whether segments are missing, so that the whole table must be rewritten.
         has_quarantined: whether the journal has acted on `FlushStart.quarantines` in this boot.
         saved: the journal's report, unless that has been sent already.
@@ -93,8 +93,7 @@ class FlushStart:
         at: when the changed keys were collected, on the node's clock.
         wall_ms: the wall clock at that time, or shortly before.
         state: the ring, vote and replica states at that time; the same object until they change.
-        begins_again: whether this flush starts a compaction, in a new segment.
-        again_from: the value of `BeginTurn.again_from` for the next flush.
+        compacted: the partitions that it compacts. Partition 0 begins a compaction.
         quarantines: whether to quarantine the earlier segments instead of deleting them.
         void_journal: what to do with the journal from before the node became void, if any.
     """
@@ -103,8 +102,7 @@ class FlushStart:
     at: float
     wall_ms: int
     state: SavedState
-    begins_again: bool
-    again_from: int | None
+    compacted: range
     quarantines: bool
     void_journal: VoidJournal
 

@@ -99,8 +99,6 @@ class JournalLedger:
         self._has_urgent_state = False
         self._state, self._state_fields = SavedState(), dict[str, Any]()
         self._portions: Iterator[Portion] = iter(())
-        self._compacted = range(0)
-        """The partitions that the most recently started flush compacts."""
 
     # ------------------------------------------------------------------ state to save
 
@@ -168,9 +166,8 @@ class JournalLedger:
         needs_all = quarantines or void is VoidJournal.QUARANTINED or asked.is_incomplete
         if needs_all:
             self.unsaved.note_partitions(range(self.table.partitions))
-        begins_again, again = self._next_to_compact(asked)
-        self._compacted, again_from = again or range(0), None if again is None else again.stop
-        self.unsaved.begin(self._compacted)
+        compacted = self._next_to_compact(asked)
+        self.unsaved.begin(compacted)
         self._portions = self.unsaved.portions(self.table)
         self.flush += 1
         self._has_dropped = False
@@ -186,9 +183,7 @@ class JournalLedger:
         }
         if fields != self._state_fields:
             self._state, self._state_fields = SavedState(**fields), fields
-        return FlushStart(
-            self.flush, now, wall_ms, self._state, begins_again, again_from, quarantines, void
-        )
+        return FlushStart(self.flush, now, wall_ms, self._state, compacted, quarantines, void)
 
     def compacted_bytes(self) -> int:
         """Return the size that the journal would have after a compaction."""
@@ -198,30 +193,23 @@ class JournalLedger:
             size_bytes += table.watermarks.saved_bytes
         return size_bytes + RECORD_BYTES * len(table) + PARTITION_BYTES * table.partitions
 
-    def _next_to_compact(self, asked: BeginTurn) -> tuple[bool, range | None]:
-        """Return whether this flush begins a compaction, and its share of one, if there is one."""
-        table, unsaved, first = self.table, self.unsaved, asked.again_from
+    def _next_to_compact(self, asked: BeginTurn) -> range:
+        """Return this flush's share of a compaction, which is `range(0)` if it has none."""
+        table, unsaved, start = self.table, self.unsaved, asked.again_from or 0
         if unsaved.partitions == table.partitions:  # this flush already rewrites every partition
-            return True, range(table.partitions, table.partitions)
+            return range(table.partitions)
         records, table_bytes = len(table) + table.retired_registers.count, self.compacted_bytes()
-        # A large record counts as several.
-        changed_bytes = min(len(unsaved) * unsaved.record_bytes, table_bytes)
-        changed = max(len(unsaved), changed_bytes * records // table_bytes)
-        if self.trimmed and first is not None:  # it is from the last boot, and has to wait
-            return False, range(first, first)
-        if self.trimmed:
+        # A large record counts as several. Its size is known only once it has been saved.
+        pace = max(len(unsaved), unsaved.flushed_bytes * records // table_bytes)
+        is_new = asked.again_from is None
+        if self.trimmed:  # only the writes of this boot justify rewriting them
             asked = attrs.evolve(asked, journal_bytes=asked.journal_bytes - self.found.size_bytes)
-        if first is None and not is_due(asked, records, table_bytes, changed):
-            return False, None
-        if first is not None and self._compacted and self.saved.flush < self.flush:
-            first = min(first, self._compacted.start)  # that flush has failed
-        start = first or 0
+        if (is_new or self.trimmed) and not is_due(asked, records, table_bytes, len(unsaved), pace):
+            return range(0)
         rest_bytes = table_bytes * (table.partitions - start) // table.partitions
-        if not asked.disk.usable_bytes and rest_bytes > asked.free_bytes:
-            # It could not finish, and would take the space that deletes need.
-            return False, None if first is None else range(first, first)
-        again = next_partitions(table, start, saved_at_once(records, table_bytes, changed))
-        return first is None, again
+        if rest_bytes > asked.free_bytes and (is_new or not asked.disk.usable_bytes):
+            return range(0)  # it could not finish, and would take the space that deletes need
+        return next_partitions(table, start, saved_at_once(records, table_bytes, pace))
 
     def next_changes(
         self, question: JournalQuestion, start: FlushStart | None, ceiling: int

@@ -71,13 +71,17 @@ class Sizes(Protocol):
         """Return the number of records in a partition."""
 
 
-def is_due(asked: BeginTurn, records: int, table_bytes: int, changed: int) -> bool:
-    """Return whether to start a compaction now. See `saved_at_once` for the arguments."""
+def is_due(asked: BeginTurn, records: int, table_bytes: int, changed: int, pace: int = 0) -> bool:
+    """Return whether to start a compaction now. See `saved_at_once` for the arguments.
+
+    `pace` replaces `changed` for the following flushes, if it is higher.
+    """
     journal_bytes = asked.journal_bytes
     if journal_bytes <= min(SMALL_BYTES, asked.disk.size_bytes // SMALL_SHARE):
         return False
     # The changes expected during the compaction, as a fraction of the table.
-    meanwhile = changed / saved_at_once(records, table_bytes, changed)
+    pace = max(pace, changed)
+    meanwhile = pace / saved_at_once(records, table_bytes, pace)
     to_write = table_bytes * (1 + meanwhile + changed / max(1, records))
     is_worthwhile = journal_bytes - table_bytes > table_bytes // GARBAGE_SHARE
     if is_worthwhile and asked.free_bytes < TIGHT * to_write:

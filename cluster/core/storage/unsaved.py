@@ -77,7 +77,7 @@ class Unsaved:
     """The unsaved keys and partitions of one table.
 
     Attributes:
-        record_bytes: the mean size of the individually tracked records in the last flush with any.
+        flushed_bytes: the size of the individually tracked records in the last flush.
     """
 
     __slots__ = (
@@ -87,7 +87,7 @@ class Unsaved:
         "_shift",
         "_taken_keys",
         "_taken_partitions",
-        "record_bytes",
+        "flushed_bytes",
     )
 
     def __init__(self, partitions: int) -> None:
@@ -103,7 +103,7 @@ class Unsaved:
         self._taken_partitions: dict[int, None] = {}
         self._compacted: Sequence[int] = ()
         """The taken partitions that the flush saves only to compact them."""
-        self.record_bytes = 0
+        self.flushed_bytes = 0
 
     def __len__(self) -> int:
         """Return the number of unsaved keys and partitions, excluding the current flush."""
@@ -170,9 +170,8 @@ class Unsaved:
         """
         assert not self._taken_keys, "one flush at a time"
         assert not self._taken_partitions, "one flush at a time"
-        self._compacted = compacted and [x for x in compacted if x not in self._partitions]
-        if compacted:
-            self.note_partitions(compacted)
+        self._compacted = [x for x in compacted if x not in self._partitions]
+        self._partitions.update(dict.fromkeys(compacted))
         self._taken_keys, self._keys = self._keys, {}
         self._taken_partitions, self._partitions = self._partitions, {}
         return len(self._taken_keys)
@@ -184,8 +183,7 @@ class Unsaved:
             changed = compress(portion.records, map(keys.__contains__, portion.keys))
             size_bytes += sum(map(len, changed))
             yield portion
-        if keys:
-            self.record_bytes = size_bytes // len(keys)
+        self.flushed_bytes = size_bytes
 
     def _portions(self, table: Saved) -> Iterator[Portion]:
         for partition in self._taken_partitions:

@@ -392,13 +392,14 @@ class Journal(Behaviour[ToJournal]):
 
     def _first_question(self, ctx: _Context) -> BeginTurn:
         upkeep, saved, self._unsent = self._upkeep, self._unsent, None
+        free_bytes = upkeep.disk.free_bytes + self._measured_bytes - upkeep.bytes
         return BeginTurn(
             due_at=self._due_at,
             answer_by=min(self._due_at, ctx.now() + LOOK_S),
             journal_bytes=upkeep.bytes,
             again_from=upkeep.again_from,
             disk=upkeep.disk,
-            free_bytes=upkeep.disk.free_bytes + self._measured_bytes - upkeep.bytes,
+            free_bytes=max(free_bytes, upkeep.disk.usable_bytes - upkeep.total_bytes),
             is_incomplete=upkeep.is_incomplete,
             has_quarantined=upkeep.has_quarantined,
             saved=saved,
@@ -416,9 +417,9 @@ class Journal(Behaviour[ToJournal]):
 
     def _note_start(self, start: FlushStart) -> None:
         upkeep = self._upkeep
-        upkeep.again_from, upkeep.is_incomplete = start.again_from, False
-        if start.begins_again:
-            self._number, upkeep.again_in = 0, self._next_number
+        upkeep.is_incomplete = False
+        if 0 in start.compacted:
+            self._number, upkeep.again_in, upkeep.again_from = 0, self._next_number, 0
         old = (number for number in upkeep.sizes if number < self._next_number)
         if start.quarantines:
             upkeep.aside = dict.fromkeys(old, old_ending(self._node.boot)) | upkeep.aside
@@ -463,6 +464,7 @@ class Journal(Behaviour[ToJournal]):
                 unwritten = []
             changes = yield from self._ask(ctx, ContinueTurn())
             if changes is None or changes.is_void:
+                self._number = 0  # its frames would count as part of the next flush
                 return False
         # With an interval of 0, every flush has all that was acknowledged. None may claim that
         # while the replicas may lack writes.
@@ -485,6 +487,8 @@ class Journal(Behaviour[ToJournal]):
             yield from self._commit([*unwritten, packed(moment, last)])
             self._is_sealed, self._in_segment, self._was_last = is_empty, state, is_last
             self._peer_journals = changes.peer_journals
+        if start.compacted:
+            self._upkeep.again_from = start.compacted.stop
         saved = ChangesSaved(
             flush=start.flush,
             numbered=numbered,
