@@ -1,10 +1,14 @@
 """Databases that `--resp-ordered-evict` declares to be caches, beside a queue in database 16."""
 
+import itertools
+
 import pytest
 import trio
 
 from actors.testing import virtual
+from cluster.core.log.register_store import StoreFailedError
 from cluster.redis.core.ordered.caches import eviction, victims
+from cluster.redis.core.ordered.leading.term import LeaderTerm
 from tests.cli.kit.simulated_shell import SimulatedShell
 from tests.redis.core.ordered.kit.calm import note_entries
 from tests.redis.port.ordered.kit import actor_of, ask, counted, ordered
@@ -249,3 +253,25 @@ async def test_the_garbage_of_one_large_collection_goes_before_any_other_key():
         await trio.sleep(1)
         assert await say(cache, "EXISTS list") == 0
         assert await say(cache, "DBSIZE") >= 19  # one sample has two victims
+
+
+@virtual()
+async def test_a_write_runs_once_if_its_leader_fails_between_evictions(monkeypatch):
+    monkeypatch.setattr(eviction, "STEP_ROWS", 2)
+    monkeypatch.setattr(victims, "VICTIMS_MAX", 1)
+    async with ordered(**OPTIONS) as (cluster, connect):
+        assert await fill(await connect("n1", CACHE)) == []
+        link, entries = await connect("n2", CACHE), itertools.count(1)
+        assert await say(link, *["STRLEN log"] * 20) == 0
+
+        def append(term, real=LeaderTerm._append):
+            if next(entries) == 2:
+                raise StoreFailedError("no quorum")
+            return real(term)
+
+        await trio.sleep(3)
+        takeovers = counted(cluster, "takeovers_total")
+        monkeypatch.setattr(LeaderTerm, "_append", append)
+        assert await ask(link, "APPEND", "log", VALUE * 15) == 15 * len(VALUE)
+        assert counted(cluster, "takeovers_total") > takeovers
+        assert await say(link, "STRLEN log") == 15 * len(VALUE)
