@@ -101,8 +101,7 @@ class LogSender:
         backlog_bytes = min(self._log.table.size_bytes, self._host.memory.growth_bytes())
         previous, large_bytes = self.last_large
         more_bytes = max(large_bytes if self._log.has(previous) else 0, backlog_bytes)
-        is_copying = any(each.copy for each in followers)  # its old position says nothing
-        self._replica.trim(0 if is_copying else self._shared, more_bytes)
+        self._replica.trim(min(map(Follower.needs_after, followers)), more_bytes)
         for follower in followers:
             if follower.copy and not self._log.has(follower.copy.position):
                 follower.suspend()
@@ -169,9 +168,7 @@ class LogSender:
             was_saved = before and before.number >= follower.traced and before.saved == status.last
             if status.saved == status.last and not was_saved:
                 self._trace("answer", "ok", follower)
-        self._shared = min(
-            [x.status.saved.index if x.status else 0 for x in self._quorum.followers.values()]
-        )
+        self._shared = min(map(Follower.needs_after, self._quorum.followers.values()))
         self._plan_after_answer(follower, status, request)
         if self._log.entries_bytes > self._host.limits.entries_bytes:
             self.trim()

@@ -69,6 +69,16 @@ def test_one_copy_suffices_if_the_writes_take_three_quarters_of_the_link(write):
     check(world)
 
 
+def test_the_leader_keeps_no_entries_from_before_the_present_stage():
+    world = full_world()
+    world.growth_bytes = 1 << 30
+    for number in range(40):
+        overwrite(world, number)
+        world.run_for(0.25)
+    assert world.nodes["n1"].replication.followers["n3"].copy
+    assert world.replica("n1").log.entries_bytes < 20_000
+
+
 def test_a_stalled_receiver_is_not_full_for_its_leader_which_drops_the_copy():
     world = full_world()
     world.full.add("n3")
