@@ -110,7 +110,7 @@ async def test_the_workers_of_a_full_queue_can_use_locks_counters_and_the_cache(
         assert await say(link, "LLEN RPUSH") > 90
         findings = (await cluster.ask("n1", "overview"))["findings"]
         memory = next(x for x in findings if x["check"] == "there is memory for all values")
-        assert "let their queues drain" in memory["advice"]
+        assert "queues of the ordered databases drain" in memory["advice"]
         for task in range(100):
             async with cache.lock(f"order {task}"):
                 await cache.set(f"page {task}", "p" * 1_000, ttl=60)

@@ -243,7 +243,7 @@ async def test_an_eviction_is_a_change_like_any_other():
 
 @virtual()
 async def test_the_garbage_of_one_large_collection_goes_before_any_other_key():
-    async with ordered(1, **OPTIONS) as (cluster, connect):
+    async with ordered(1, **OPTIONS) as (_, connect):
         cache = await connect("n1", CACHE)
         assert await ask(cache, "RPUSH", "list", *["v" * 100] * 5_000) == 5_000
         assert await fill(cache, 20) == []
