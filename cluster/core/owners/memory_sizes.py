@@ -109,12 +109,17 @@ class MemorySizes:
         """Return whether this node is undersized regardless of the sizes of unknown peers."""
         return _is_outvoted(view, self._own, self._far_larger(view, self._own))
 
-    def is_disk_outvoted(self, view: RingView) -> bool:
-        """Return whether peers with larger or unknown disks can serve without this node."""
+    def is_disk_outvoted(self, view: RingView, *, waits_for_disk: bool) -> bool:
+        """Return whether peers with larger or unknown disks can save what this node cannot.
+
+        With an `--fsync-interval`, a node whose disk is exhausted acknowledges writes from memory,
+        so one such peer is enough.
+        """
         peers = {each.id for each in view.members} - {self._own, *self._gone}
         least_bytes = LARGER_DISK_FACTOR * self.disk_bytes
         larger = {x for x in peers if self.peer_disks.get(x, UNLIMITED_BYTES) > least_bytes}
-        return _is_outvoted(view, self._own, larger)
+        needed = None if waits_for_disk or self.disk_bytes else 1
+        return _is_outvoted(view, self._own, larger, needed)
 
     def peers_without_room(self, view: RingView, held_bytes: int) -> frozenset[NodeId]:
         """Return the undersized peers whose replicas cannot fit, given the local `held_bytes`."""
@@ -166,10 +171,13 @@ def _owner_id(view: RingView, node: NodeId) -> NodeId:
     return node if member is None else member.owner_id
 
 
-def _is_outvoted(view: RingView, node: NodeId, larger: set[NodeId]) -> bool:
-    """Return whether `node` owns partitions, and `larger` forms a majority in each of them."""
-    if len(larger) < view.quorum_size:
+def _is_outvoted(
+    view: RingView, node: NodeId, larger: set[NodeId], needed: int | None = None
+) -> bool:
+    """Return whether `node` owns partitions, and each has `needed` of `larger`, or a majority."""
+    needed = needed or view.quorum_size
+    if len(larger) < needed:
         return False
     owner = _owner_id(view, node)
     groups = (owners for owners in view.table.group_sets if owner in owners)
-    return min((len(larger.intersection(each)) for each in groups), default=0) >= view.quorum_size
+    return min((len(larger.intersection(each)) for each in groups), default=0) >= needed

@@ -203,3 +203,15 @@ async def test_all_commands_fail_promptly_while_the_only_disk_is_failing(failure
         repair()
         await trio.sleep(3)
         assert await say(link, "INCR count") == 1
+
+
+@virtual(horizon_s=100)
+async def test_with_an_interval_one_disk_with_room_is_enough_for_records():
+    async with with_disks(*[4 * MIB] * 3, fsync_interval_s=1.0) as (cluster, _, cache):
+        for name in "n1", "n2":
+            fill_to_the_last_byte(cluster, name)
+        await trio.sleep(3)
+        assert await set_until_refused(cache.set, most=3) == (3, "")
+        fill_to_the_last_byte(cluster, "n3")
+        await trio.sleep(3)
+        assert "disk" in (await set_until_refused(cache.set, most=1))[1]

@@ -234,7 +234,8 @@ class Recovery:
         reachable = self._coordinator.routes.reachable()
         self.sizes.follow_peers(self._view, reachable, self._coordinator.time.now)
         self._is_undersized = self.sizes.is_undersized(self._view)
-        self.is_disk_outvoted = self.sizes.is_disk_outvoted(self._view)
+        is_strict = self._journal is not None and self._journal.is_strict
+        self.is_disk_outvoted = self.sizes.is_disk_outvoted(self._view, waits_for_disk=is_strict)
         self._coordinator.protected_room.peer_bytes_max = self.sizes.peer_bytes_max(self._view)
         self._tell_memory_limit()
         if self._journal is not None and not self._is_undersized:
