@@ -11,10 +11,11 @@ from chaos.history.violation import ALLOWANCES, Violation
 FILES_FACTOR: Final = 3
 FILES_FIXED_BYTES: Final = 1 << 20
 """For the journal, and the hundredth of a small disk that a log may always take."""
-RECORDS_FACTOR: Final = 1.1
+ROWS_FACTOR: Final = 1.1
 """By how much concurrent writes may overshoot `--memory-max`."""
 PLANNED_FACTOR: Final = 1.5
-"""The part of the planned memory that grows with `--memory-max`."""
+"""The part of the planned memory that grows with `--memory-max`. It also covers the entry that a
+full owner has to take before it can apply it."""
 
 
 @attrs.frozen(kw_only=True)
@@ -26,7 +27,6 @@ class NodeUsage:
         node: the node.
         data_bytes: the memory of its rows.
         file_bytes: the size of all its files.
-        record_bytes: the memory that it counts towards `--memory-max`.
         held_bytes: the memory that its database really holds, with all that is kept for others.
     """
 
@@ -34,7 +34,6 @@ class NodeUsage:
     node: str
     data_bytes: int = 0
     file_bytes: int = 0
-    record_bytes: float = 0.0
     held_bytes: int = 0
 
 
@@ -50,7 +49,7 @@ def check(samples: Sequence[NodeUsage], memory_max_bytes: int) -> list[Violation
         data_bytes = max(data_bytes, each.data_bytes)
         for what, used_bytes, allowed_bytes in (
             ("files", each.file_bytes, FILES_FACTOR * data_bytes + FILES_FIXED_BYTES),
-            ("records", each.record_bytes, RECORDS_FACTOR * memory_max_bytes),
+            ("rows", each.data_bytes, ROWS_FACTOR * memory_max_bytes),
             ("rows, entries and exports", each.held_bytes, PLANNED_FACTOR * memory_max_bytes),
         ):
             excess = used_bytes - allowed_bytes

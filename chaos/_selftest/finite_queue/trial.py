@@ -21,7 +21,6 @@ from chaos.clients.redis.client import PLAIN
 from chaos.clients.redis.link import Command
 from chaos.history.violation import FULL_DISK, LIVENESS
 from chaos.simulated.rows import held_bytes, is_owner, stored_log
-from chaos.simulated.watch import memory_of
 from chaos.simulated.world import SimulatedWorld
 from cluster.core.reserved_keys import DATABASES
 from cluster.environment import random_stream
@@ -114,7 +113,6 @@ class QueueTrial:
                 node=node,
                 data_bytes=sum(stored_log(life, each).table.memory_bytes for each in _USED),
                 file_bytes=cluster.disks[node].used_bytes,
-                record_bytes=memory_of(cluster, node).held_bytes,
                 held_bytes=sum(held_bytes(life, each) for each in _USED),
             )
             for node, life in cluster.lives.items()

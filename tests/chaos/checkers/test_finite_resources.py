@@ -47,7 +47,7 @@ def excesses(*samples):
     ("field", "allowed_bytes"),
     [
         ("file_bytes", 24 * MB + FILES_FIXED_BYTES),
-        ("record_bytes", 11 * MB),
+        ("data_bytes", 11 * MB),
         ("held_bytes", 15 * MB),
     ],
 )
