@@ -11,6 +11,7 @@ import errno
 import os
 import random
 from collections.abc import Callable
+from itertools import chain
 from typing import Final
 
 import attrs
@@ -65,7 +66,7 @@ class MemoryFiles:
     ) -> None:
         """Start empty."""
         self.size_bytes = size_bytes
-        self._reserve_bytes = 0
+        self._reserve_bytes = self._segments_bytes = 0
         self.crashes: Final = crashes
         self.latency_s: Final = latency_s
         self.disk_s = 0.0
@@ -73,6 +74,8 @@ class MemoryFiles:
         self._before: Final[dict[int, _File | None]] = {}
         """Names that have changed and are not synced, with the files that they had; None: none."""
         self.aside: Final[dict[tuple[int, str], bytes]] = {}
+        self._all_aside: Final = [self.aside]
+        """Like `_segments_bytes`, it covers all series of the disk."""
         self.others: Final[dict[str, MemoryFiles]] = {}
         self._disk = self
         """The series whose latency and faults apply."""
@@ -98,7 +101,7 @@ class MemoryFiles:
         forgotten = {name: file for name, file in self._before.items() if rng.getrandbits(1)}
         for number, file in {**self._files, **forgotten}.items():
             if file is not None:
-                disk._files[number] = file.after_crash(rng)
+                disk._put(number, file.after_crash(rng))
         disk.aside.update(self.aside)
 
     def series(self, name: str) -> "MemoryFiles":
@@ -106,6 +109,7 @@ class MemoryFiles:
         if name not in self.others:
             self.others[name] = MemoryFiles()
             self.others[name]._disk = self
+            self._all_aside.append(self.others[name].aside)
         return self.others[name]
 
     async def last_numbers(self) -> dict[str, int]:
@@ -119,11 +123,8 @@ class MemoryFiles:
     @property
     def used_bytes(self) -> int:
         """The room that all files on this disk take."""
-        return sum(
-            sum(len(file.data) for file in each._files.values())
-            + sum(map(len, each.aside.values()))
-            for each in (self._disk, *self._disk.others.values())
-        )
+        aside = chain(*map(dict.values, filter(None, self._disk._all_aside)))
+        return self._disk._segments_bytes + sum(map(len, aside))
 
     @property
     def reserve_bytes(self) -> int:
@@ -140,8 +141,7 @@ class MemoryFiles:
         """Measure the disk. That takes no time, since a file system has these numbers in memory."""
         await trio.lowlevel.checkpoint()
         disk = self._disk
-        files = (file for each in (disk, *disk.others.values()) for file in each._files.values())
-        own_bytes = sum(len(file.data) for file in files)
+        own_bytes = disk._segments_bytes
         return DiskSpace(disk.size_bytes, self._free_bytes, own_bytes, disk.reserve_bytes)
 
     async def set_reserve(self, size_bytes: int) -> None:
@@ -188,7 +188,8 @@ class MemoryFiles:
     def lose(self) -> None:
         """Lose all segments, as if the disk were replaced."""
         for each in (self, *self.others.values()):
-            each._files.clear()
+            for number in [*each._files]:
+                each._put(number, None)
             each._before.clear()
 
     def _file(self, number: int) -> _File:
@@ -207,11 +208,18 @@ class MemoryFiles:
         if disk.failure and (needs_room or disk.failure != errno.ENOSPC):
             raise OSError(disk.failure, os.strerror(disk.failure))
 
-    async def _name(self, number: int, file: _File | None) -> None:
-        """Give a name to a file, or to none, and sync the directory."""
-        self._before.setdefault(number, self._files.pop(number, None))
+    def _put(self, number: int, file: _File | None) -> None:
+        """Give a name to a file, or to none."""
+        if replaced := self._files.pop(number, None):
+            self._disk._segments_bytes -= len(replaced.data)
         if file is not None:
             self._files[number] = file
+            self._disk._segments_bytes += len(file.data)
+
+    async def _name(self, number: int, file: _File | None) -> None:
+        """Like `_put`, but also sync the directory."""
+        self._before.setdefault(number, self._files.get(number))
+        self._put(number, file)
         await self._wait(needs_room=file is not None)
         self._before.clear()
 
@@ -260,8 +268,10 @@ class MemoryFiles:
         await self._wait()
         file, failure = self._file(number), self._failure_of(content)
         file.has_zeros = True
-        fitting_bytes = len(content) // 2 if self._disk.failure else self._free_bytes
-        file.data += content[:fitting_bytes]
+        if failure:
+            content = content[: len(content) // 2 if self._disk.failure else self._free_bytes]
+        file.data += content
+        self._disk._segments_bytes += len(content)
         if failure:
             file.is_torn = failure == errno.ENOSPC
             raise OSError(failure, os.strerror(failure))
@@ -270,6 +280,7 @@ class MemoryFiles:
         """Cut a segment off after this many bytes."""
         await self._wait()
         file = self._file(number)
+        self._disk._segments_bytes -= max(0, len(file.data) - size)
         del file.data[size:]
         file.synced, file.is_torn, file.has_zeros = min(file.synced, size), False, False
 

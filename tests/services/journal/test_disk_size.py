@@ -31,6 +31,19 @@ async def test_all_series_and_quarantined_files_share_a_simulated_disk():
     assert disk.after_crash(random.Random(1)).size_bytes == 100
 
 
+async def test_a_simulated_disk_gets_back_the_room_of_replaced_deleted_and_lost_files():
+    disk = MemoryFiles()
+    log = disk.series("log")
+    for number, size_bytes in ((1, 5), (1, 10), (2, 20), (3, 40)):
+        await log.create(number, bytes(size_bytes))
+    await log.truncate(1, 15)
+    await log.delete(2)
+    await log.quarantine(3, "old")
+    assert (disk.used_bytes, disk.after_crash(random.Random(1)).used_bytes) == (50, 50)
+    disk.lose()
+    assert disk.used_bytes == 40
+
+
 async def test_a_directory_measures_its_file_system(tmp_path):
     directory = Directory(str(tmp_path / "data"))
     space = await directory.space()
