@@ -16,9 +16,8 @@ import os
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
-import attrs
 import trio
 
 from cluster.core.journal.frames import ALLOCATED_BYTES
@@ -39,8 +38,7 @@ def needing_a_thread() -> Iterator[None]:
         raise OSError(errno.EAGAIN, str(error)) from error
 
 
-@attrs.frozen
-class Append:
+class Append(NamedTuple):
     """Bytes for a segment, the offset at which its frames end so far, and its step of growth."""
 
     number: int

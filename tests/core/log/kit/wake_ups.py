@@ -23,7 +23,7 @@ def run_and_check(core, run=None):
     work, times = _work_of(core), _times_of(core)
     core.scheduler.nudge_all()
     core.scheduler.run()
-    assert not core._host.outbox.has_messages, "a lost wake-up: a message was due"
+    assert not core._host.outbox.messages, "a lost wake-up: a message was due"
     assert _work_of(core) == work, "a lost wake-up: work was due"
     new_times = _times_of(core)
     changed = [flow.__qualname__ for flow in new_times.keys() ^ times.keys()]
