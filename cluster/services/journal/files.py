@@ -11,6 +11,7 @@ import shutil
 import time
 from collections.abc import Callable, Iterator
 from functools import partial
+from hashlib import shake_128
 from pathlib import Path
 from typing import Final, Protocol
 
@@ -19,6 +20,7 @@ import trio
 from cluster.core.journal.disk_errors import disk_remedy
 from cluster.core.journal.disk_space import DiskSpace
 from cluster.core.journal.frames import Stored
+from cluster.core.owners.memory_sizes import UNLIMITED_BYTES
 from cluster.errors import ConfigError
 from cluster.services.journal.appender import Appender, FileAppender, needing_a_thread
 from cluster.services.journal.directory_lock import SEGMENT_NAME, DirectoryLock
@@ -157,6 +159,8 @@ class Directory:
         own_bytes = sum(size for name, size in self._files() if SEGMENT_NAME.fullmatch(name))
         usage, reserve = shutil.disk_usage(self._path), self._path / RESERVE
         reserve_bytes = reserve.stat().st_size if reserve.exists() else 0
+        if not usage.total:  # ramfs, a tmpfs without a limit, and many FUSE file systems
+            return DiskSpace(UNLIMITED_BYTES, UNLIMITED_BYTES, own_bytes, reserve_bytes)
         return DiskSpace(usage.total, usage.free, own_bytes, reserve_bytes)
 
     async def set_reserve(self, size_bytes: int) -> None:
@@ -169,10 +173,7 @@ class Directory:
             return
         try:
             with _opened(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL) as file:
-                if hasattr(os, "posix_fallocate"):
-                    os.posix_fallocate(file, 0, size_bytes)
-                else:
-                    _write_all(file, bytes(size_bytes))
+                _write_all(file, shake_128().digest(size_bytes))  # zeros may be compressed
         except OSError:
             path.unlink(missing_ok=True)
             raise

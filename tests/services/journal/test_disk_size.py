@@ -1,7 +1,11 @@
 """The size of a disk, which all its files share."""
 
 import errno
+import os
 import random
+import shutil
+import zlib
+from types import SimpleNamespace
 
 import pytest
 
@@ -80,3 +84,22 @@ def test_usable_space_follows_other_files_at_once_but_not_a_late_release_of_its_
     assert usable.after(DiskSpace(10_000, 3000, 1000, 100)) == 4000
     assert usable.after(DiskSpace(10_000, 500, 1000, 100)) == 3500
     assert usable.after(DiskSpace(10_000, 100, 1000, 0)) == 0
+
+
+async def test_a_file_system_that_reports_no_size_limits_nothing(tmp_path, monkeypatch):
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(total=0, free=0))
+    directory = Directory(str(tmp_path))
+    await directory.set_reserve((await directory.space()).wanted_reserve(has_run_out=False))
+    assert UsableSpace().after(await directory.space()) > 1 << 50
+    directory.close()
+
+
+async def test_the_reserve_needs_no_preallocation_and_cannot_be_compressed(tmp_path, monkeypatch):
+    def refuse(*_):
+        raise OSError(errno.EOPNOTSUPP, "Operation not supported")
+
+    monkeypatch.setattr(os, "posix_fallocate", refuse, raising=False)
+    directory = Directory(str(tmp_path))
+    await directory.set_reserve(1 << 16)
+    directory.close()
+    assert len(zlib.compress((tmp_path / "journal.reserve").read_bytes())) >= 1 << 16
