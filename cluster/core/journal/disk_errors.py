@@ -4,6 +4,7 @@ import errno
 from typing import Final
 
 DAMAGE_RUNBOOK: Final = "docs/operating/troubleshooting.md#damaged-files"
+NO_SPACE: Final = errno.ENOSPC, errno.EDQUOT
 
 _GIVE_ACCESS: Final = "give the user of {} read and write access to its --data-dir and all files"
 _REMEDIES: Final[dict[int | None, str]] = {

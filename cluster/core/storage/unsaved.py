@@ -163,8 +163,8 @@ class Unsaved:
         """Mark whole partitions for saving, replacing all their previously saved states."""
         self._partitions.update(dict.fromkeys(partitions))
 
-    def begin(self, compacted: Sequence[int] = ()) -> int:
-        """Begin a flush of everything unsaved. Return the number of individually tracked keys.
+    def begin(self, compacted: Sequence[int] = ()) -> None:
+        """Begin a flush of everything unsaved.
 
         The `compacted` partitions are saved too, but do not become unsaved if the flush fails.
         """
@@ -174,7 +174,6 @@ class Unsaved:
         self._partitions.update(dict.fromkeys(compacted))
         self._taken_keys, self._keys = self._keys, {}
         self._taken_partitions, self._partitions = self._partitions, {}
-        return len(self._taken_keys)
 
     def portions(self, table: Saved) -> Iterator[Portion]:
         """Yield the states to save in this flush. The table may change between two portions."""

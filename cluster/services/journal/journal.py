@@ -14,7 +14,6 @@ The rules are in `core.journal`: the files in `frames`, their meaning in `replay
 `upkeep`, the messages in `flushes`. The methods that return `Steps` are run by `steps`.
 """
 
-import errno
 import math
 import os
 from collections.abc import Callable, Sequence
@@ -26,7 +25,7 @@ import trio
 
 from actors import Behaviour, Context
 from cluster.core.backoff import ExponentialBackoff
-from cluster.core.journal.disk_errors import disk_remedy
+from cluster.core.journal.disk_errors import NO_SPACE, disk_remedy
 from cluster.core.journal.disk_space import DiskUse, UsableSpace
 from cluster.core.journal.flushes import (
     BeginTurn,
@@ -83,7 +82,7 @@ HISTORY_S: Final = 900.0
 RAISED_BY: Final = CEILING_MS * 6 // 10 << COUNTER_BITS
 """A ceiling that is higher by this much is worth a write of its own."""
 
-_NO_SPACE: Final = frozenset(map(os.strerror, (errno.ENOSPC, errno.EDQUOT)))
+_FULL_TEXTS: Final = frozenset(map(os.strerror, NO_SPACE))
 _GOES_ON: Final = Moment(goes_on=True)
 _NO_PORTION: Final = Portion()
 _VOID_ENDS: Final = (VoidJournal.DELETE, VoidJournal.HAND_OVER)
@@ -174,8 +173,6 @@ class Journal(Behaviour[ToJournal]):
         """`SegmentHead.before_bytes` of the last segment, if this actor has begun it and nothing in
         it counts yet; else None."""
         self._head_bytes = 0
-        self._is_full = False
-        """Whether the last flush failed for lack of room."""
         self._usable: Final = UsableSpace()
         self._measured_bytes = upkeep.bytes
         """The size of the journal at the last measurement of the disk."""
@@ -235,7 +232,7 @@ class Journal(Behaviour[ToJournal]):
         """Measure the disk, and release the reserve or take it back."""
         try:
             space = await self._files.space()
-            wanted_bytes = space.wanted_reserve(has_run_out=self._status().failure in _NO_SPACE)
+            wanted_bytes = space.wanted_reserve(has_run_out=self._status().failure in _FULL_TEXTS)
             if wanted_bytes != space.reserve_bytes:
                 await self._files.set_reserve(wanted_bytes)
                 space = await self._files.space()
@@ -591,7 +588,7 @@ class Journal(Behaviour[ToJournal]):
         upkeep, number = self._upkeep, self._number
         self._on_failure(ctx, error)
         try:
-            if self._is_full:
+            if error.errno in NO_SPACE:
                 await self._files.delete_history()
             if number:
                 size = upkeep.last_bytes or self._head_bytes
@@ -599,13 +596,11 @@ class Journal(Behaviour[ToJournal]):
                 upkeep.sizes[number] = size
         except OSError:
             return  # it fails as before; the next segment says how much of this one counts
-        if self._is_full:
-            await self._measure()
+        self._measurement_due.set()
 
     def _on_failure(self, ctx: _Context, error: OSError) -> None:
         self._number = 0  # how much of the last segment is on the disk is unknown
         self._failures += 1
-        self._is_full = error.errno in {errno.ENOSPC, errno.EDQUOT}
         self._counters.failures.value += 1
         reason = error.strerror or str(error)
         self._report(failure=reason)
@@ -613,7 +608,7 @@ class Journal(Behaviour[ToJournal]):
         self._failed_at = ctx.now()
         self._remedy = disk_remedy(error.errno, self._node.node_id)
         text = f"--data-dir: {reason}: {self._remedy}; the running node then saves all changes"
-        decision = Decision.DISK_FULL if self._is_full else Decision.DISK_FAILING
+        decision = Decision.DISK_FULL if error.errno in NO_SPACE else Decision.DISK_FAILING
         if self._failures == 1:
             self._node.announce(ctx, "error", text, StoryEntry(decision), kind="journal")
         else:
@@ -621,7 +616,7 @@ class Journal(Behaviour[ToJournal]):
 
     def _on_success(self, ctx: _Context) -> None:
         if self._failures:
-            self._failures, self._is_full = 0, False
+            self._failures = 0
             self._measurement_due.set()
             text = "--data-dir: the disk works again, and everything is saved"
             decision = StoryEntry(Decision.DISK_RECOVERED)

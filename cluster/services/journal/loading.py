@@ -1,6 +1,5 @@
 """Loads a journal when a node starts."""
 
-import errno
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -9,6 +8,7 @@ from typing import Final
 import attrs
 import trio
 
+from cluster.core.journal.disk_errors import NO_SPACE
 from cluster.core.journal.disk_space import DiskUse
 from cluster.core.journal.flushes import ChangesSaved
 from cluster.core.journal.frames import (
@@ -111,7 +111,7 @@ async def load_journal(
             await _cut_off_incomplete_flush(files, upkeep)
         await rewrite_tail(files, upkeep)
     except OSError as error:  # with a full disk, the node starts, and its journal tries again
-        if error.errno not in {errno.ENOSPC, errno.EDQUOT}:
+        if error.errno not in NO_SPACE:
             raise
     upkeep.saved = ChangesSaved(ceiling=replay.ceiling)
     _check_ring(RingSpec.from_wire(replay.ring) if replay.ring else None, replication_factor)

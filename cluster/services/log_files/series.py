@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Final
 
-from cluster.core.journal.disk_errors import DAMAGE_RUNBOOK, disk_remedy
+from cluster.core.journal.disk_errors import DAMAGE_RUNBOOK, NO_SPACE, disk_remedy
 from cluster.core.journal.frames import NewerFormatError
 from cluster.core.journal.upkeep import OtherSeries
 from cluster.core.log.stored import StoredLog
@@ -14,8 +14,6 @@ from cluster.errors import ConfigError
 from cluster.services.journal.files import DAMAGED, OLD, JournalFiles
 from cluster.services.journal.loading import LoadedJournal
 from cluster.services.log_files.reading import first_head, read_log
-
-NO_SPACE: Final = errno.ENOSPC, errno.EDQUOT
 
 
 def series_name(database: int) -> str:
