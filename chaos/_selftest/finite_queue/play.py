@@ -129,4 +129,6 @@ async def _demand_room(trial: QueueTrial, situation: str) -> None:
     """Demand that pushes succeed again, and that the files have shrunk."""
     await trio.sleep(NOTICED_S + 1.0)
     async with trial.demanding(situation):
-        trial.world.found(allowances.check(trial.look(), trial.sizes.memory_bytes))
+        await trio.lowlevel.checkpoint()
+    await trio.sleep(3.0)  # an idle owner applies a commit at a heartbeat, and compacts on a timer
+    trial.world.found(allowances.check(trial.look(), trial.sizes.memory_bytes))
