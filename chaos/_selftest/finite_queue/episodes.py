@@ -50,7 +50,7 @@ async def _commit_much(trial: QueueTrial, _sick: str) -> None:
     """Rewrite a large part of the database with each commit, by moves or by single bits."""
     bitmaps = [f"bitmap-{number}" for number in range(BITMAPS)]
     async with trial.demanding("under large commits"), trial.client() as caller:
-        async with trial.churning(trial.rng.randint(4, 12), 0.0):
+        async with trial.churning(trial.rng.randint(4, 12), 0.02):
             await trio.sleep(1.0)
         for bit in range(15):
             writes: list[Command] = [["SETBIT", key, 8 * BULK_BYTES - bit, 1] for key in bitmaps]
