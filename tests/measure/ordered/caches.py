@@ -26,6 +26,7 @@ from cluster.redis.core.ordered.caches.victims import CacheRows, key_count
 from tests.measure.steps import counting
 from tests.measure.steps.under_load import is_product
 from tests.redis.core.ordered.commands.run import Store
+from tests.redis.port.ordered.kit import actor_of
 from tests.redis.port.ports import ports, say
 
 PHASES = (
@@ -35,8 +36,6 @@ PHASES = (
 )
 READS_AT_ONCE = 20
 VALUE = b"v" * 100
-APPLY_S = 0.5
-"""The other owners have applied all entries by then."""
 
 
 class CoreCache(Store):
@@ -111,7 +110,10 @@ def hit_rates(cache, keys_max, exponent=0.9, seed=1):
 
 
 async def bytecodes_of_sets(nodes, value_bytes):
-    """Return the bytecodes of all nodes per `SET` with a TTL, alone and in pipelines of 50."""
+    """Return the bytecodes of all nodes per `SET` with a TTL, alone and in pipelines of 50.
+
+    They include applying it at all owners, but not what the nodes do in that time without requests.
+    """
     options = {"memory_max_bytes": 1 << 20, "value_max_bytes": 1 << 16, "resp_ordered_evict": (1,)}
     numbers, value, found = iter(range(10**9)), "v" * value_bytes, {}
 
@@ -120,25 +122,37 @@ async def bytecodes_of_sets(nodes, value_bytes):
             answers = await link.ask([["SET", f"k{each}", value, "EX", 3600] for each in some], 60)
             assert set(answers) == {"OK"}
 
-    async def counted(count, at_once):
+    async def write_and_apply(count, at_once):
+        """The other owners may apply the last entries seconds later."""
+        await write(count, at_once)
+        logs = [actor_of(cluster, f"n{each + 1}")._logs[17] for each in range(nodes)]
+        with trio.fail_after(30):
+            while len({log.table.digest for log in logs}) > 1:  # noqa: ASYNC110 - no event exists
+                await trio.sleep(0.1)
+
+    async def counted(work, *arguments):
         calls = []
         counting.begin(calls, lambda: None)
         try:
-            await write(count, at_once)
-            await trio.sleep(APPLY_S)
+            await work(*arguments)
         finally:
             counting.end()
             gc.enable()
-        return sum(steps for name, steps in calls if is_product(name)) // count
+        return sum(steps for name, steps in calls if is_product(name))
 
-    async with ports(nodes, data_dir="disk", **options) as (_, connect):
+    async def per_set(count, at_once):
+        began = trio.current_time()
+        busy = await counted(write_and_apply, count, at_once)
+        return (busy - await counted(trio.sleep, trio.current_time() - began)) // count
+
+    async with ports(nodes, data_dir="disk", **options) as (cluster, connect):
         link = await connect("n1")
         await say(link, "SELECT 17", "DBSIZE")
         for state in ("empty", "full"):
             await trio.sleep(2)
-            found[state] = {"alone": await counted(60, 1), "pipelined": await counted(300, 50)}
+            found[state] = {"alone": await per_set(60, 1), "pipelined": await per_set(600, 50)}
             if state == "empty":
-                await write((1 << 20) // (value_bytes + 80), 500)
+                await write_and_apply((1 << 20) // (value_bytes + 80), 500)
     ratios = {x: round(found["full"][x] / found["empty"][x], 2) for x in found["full"]}
     return found | {"ratio": ratios}
 
