@@ -90,7 +90,7 @@ class SegmentDraft:
 
 def take_contents(contents: Iterable[bytes], enough_bytes: int) -> list[bytes]:
     """Return the next frame contents of an iterator, until they have this size."""
-    taken = list[bytes]()
+    taken: list[bytes] = []
     for content in contents:
         taken.append(content)
         if (enough_bytes := enough_bytes - len(content)) <= 0:
