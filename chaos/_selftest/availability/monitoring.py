@@ -14,9 +14,9 @@ import trio
 from chaos.simulated.cluster import SimulatedCluster
 from chaos.simulated.rows import is_owner
 from chaos.simulated.watch import behaviour_of
+from cluster.core.reserved_keys import database_label
 from cluster.core.telemetry.prometheus_text import render_prometheus
 from cluster.errors import ClusterError
-from cluster.management.diagnosis.findings import Check
 from cluster.redis.ordered.actor import OrderedActor
 
 SCRAPE_S: Final = 15
@@ -106,14 +106,12 @@ class OutageMonitor:
                     saved[name, database] = actor._core.replicas[database].saved.index  # noqa: SLF001
         for (name, database), index in saved.items():
             if index < min(self._committed[database], committed[database]):
-                yield f"{name} has not saved the commits of database {database}"
+                yield f"{name} has not saved the commits of database {database_label(database)}"
         self._committed = committed
 
     async def _demand_report(self, outage: str) -> None:
         problems = await self.problems()
-        # Failed calls are only a warning, since clients can cause them.
-        warning = Check.REQUESTS if outage == CALLS_FAIL else None
-        if not any(each["word"] == "WRONG" or each["check"] == warning for each in problems):
+        if not any(each["word"] == "WRONG" for each in problems):
             said = "; ".join(each["headline"] for each in problems) or "nothing"
             self._report(f"for {NOTICED_S} s, {outage}, but doctor only warns of {said}")
 

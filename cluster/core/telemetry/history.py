@@ -57,6 +57,9 @@ class Sample:
         failed_accepts: how often the system failed to accept a connection, on any port.
         disk_behind_s: age of the oldest unsaved change at the end of the sample.
         disk_failures: how often the disk has failed.
+        quorum_failures: the requests of clients that ended as Unavailable or Timeout.
+        ordered_calls: the transactions of clients in ordered databases.
+        ordered_failures: those that ended likewise, and those that a leader had no room for.
     """
 
     number: int
@@ -82,6 +85,9 @@ class Sample:
     failed_accepts: int = 0
     disk_behind_s: int = 0
     disk_failures: int = 0
+    quorum_failures: int = 0
+    ordered_calls: int = 0
+    ordered_failures: int = 0
 
     def asked(self, replicas: int) -> float:
         """Return the number of client requests, given the replication factor.
@@ -135,10 +141,14 @@ class _Totals:
     syncs: Sequence[int]
     failed_accepts: int
     disk_failures: int
+    quorum_failures: int
+    ordered_calls: int
+    ordered_failures: int
 
     @classmethod
     def read(cls, registry: Registry) -> "_Totals":
         reads_at_one = total_of(registry, "direct_requests_total", "read_at_one")
+        ordered_failures = total_of(registry, "quorum_failures_total", "ordered")
         return cls(
             requests=total_of(registry, "operations_total") + reads_at_one,
             reads_at_one=reads_at_one,
@@ -167,6 +177,9 @@ class _Totals:
             + total_of(registry, "resp_connections_total", "not_accepted")
             + total_of(registry, "http_connections_total", "not_accepted"),
             disk_failures=total_of(registry, "journal_failures_total"),
+            quorum_failures=total_of(registry, "quorum_failures_total") - ordered_failures,
+            ordered_calls=total_of(registry, "ordered_transactions_total"),
+            ordered_failures=ordered_failures + total_of(registry, "ordered_refused_full_total"),
         )
 
 
@@ -220,6 +233,9 @@ class SampleHistory:
                 failed_accepts=after.failed_accepts - before.failed_accepts,
                 disk_behind_s=total_of(self._registry, "journal_behind_seconds"),
                 disk_failures=after.disk_failures - before.disk_failures,
+                quorum_failures=after.quorum_failures - before.quorum_failures,
+                ordered_calls=after.ordered_calls - before.ordered_calls,
+                ordered_failures=after.ordered_failures - before.ordered_failures,
             )
         )
         self._taken_at = now
@@ -272,6 +288,9 @@ def _sum_of(samples: Sequence[Sample]) -> Sample:
         failed_accepts=sum(each.failed_accepts for each in samples),
         disk_behind_s=max(each.disk_behind_s for each in samples),
         disk_failures=sum(each.disk_failures for each in samples),
+        quorum_failures=sum(each.quorum_failures for each in samples),
+        ordered_calls=sum(each.ordered_calls for each in samples),
+        ordered_failures=sum(each.ordered_failures for each in samples),
     )
 
 

@@ -1,21 +1,28 @@
 """Checks of `hypercache doctor` about what has happened to clients in the last ten minutes.
 
-These are only warnings, because any stranger with a wrong password causes one.
+These are warnings, because any stranger with a wrong password causes one. Only failures that the
+cluster causes are wrong, once they last and for as long as they continue.
 """
 
 from collections.abc import Iterator, Sequence
+from itertools import batched
 from typing import Final
 
 import attrs
 
 from cluster.core.telemetry.client_failures import FailureKind
+from cluster.core.telemetry.history import STEP_S
 from cluster.management.diagnosis.advice import MAKING_ROOM, as_consequence
 from cluster.management.diagnosis.findings import Check, Finding, judged, named
 from cluster.management.diagnosis.node_answers import NodeAnswers, age_text
 from cluster.management.diagnosis.situation import Situation
 
 FAILED_SHARE_MAX: Final = 0.01
-"""Share of the requests since a node's start that may have failed."""
+"""Share of a node's requests that may fail."""
+LASTING_S: Final = 120
+"""Failures that have continued for so long are wrong."""
+IDLE_S: Final = 180
+"""They are over after a minute in which calls succeed, or after so long without calls."""
 _CHECKS: Final = {
     FailureKind.LOGIN: (
         Check.LOGINS,
@@ -65,11 +72,18 @@ def check_clients(situation: Situation) -> Iterator[Finding]:
 def _requests(situation: Situation, refusals: Sequence[Finding]) -> Finding:
     """Say that requests succeed only if neither clients nor coordinators have seen them fail."""
     shares = [text for node in situation.nodes for text in failed_shares(node)]
-    seen = "; ".join(filter(None, (_seen(situation, FailureKind.CALL), named(shares))))
+    lasting = named(
+        f"calls at {node.id} have been failing for {age_text(failing_s)}"
+        for node in situation.nodes
+        if (failing_s := _failing_s(node)) >= LASTING_S
+    )
+    seen = "; ".join(filter(None, (lasting, _seen(situation, FailureKind.CALL), named(shares))))
     advice = (
         "if these numbers keep growing, find the cause with hypercache slow-requests; if not, the "
         "problem is over"
     )
+    if lasting:
+        advice = "follow the other findings, or find the cause with hypercache slow-requests"
     cause = ""
     if situation.is_broken:
         advice = as_consequence(situation)
@@ -80,11 +94,29 @@ def _requests(situation: Situation, refusals: Sequence[Finding]) -> Finding:
     if expected := _seen(situation, FailureKind.EXPECTED):
         well = f"calls that were cancelled, or got errors that programs may expect: {expected}"
         passed = "The cluster fails no requests"
-    headline = "Requests have failed"
+    headline = "Requests keep failing" if lasting else "Requests have failed"
     finding = judged(
-        Check.REQUESTS, seen, advice, well, headline=headline, passed=passed, is_warning=True
+        Check.REQUESTS, seen, advice, well, headline=headline, passed=passed, is_warning=not lasting
     )
     return attrs.evolve(finding, caused_by=cause)
+
+
+def _failing_s(node: NodeAnswers) -> int:
+    """Return for how long the cluster has failed a node's calls in each minute that had any."""
+    longest_s = 0
+    for counts in (
+        [(each.quorum_failures, each.requests) for each in node.samples],
+        [(each.ordered_failures, each.ordered_calls) for each in node.samples],
+    ):
+        ages_s = list[int]()
+        for minute in batched(enumerate(reversed(counts)), 60 // STEP_S, strict=False):
+            failed, calls = map(sum, zip(*(pair for _, pair in minute), strict=True))
+            if failed < FAILED_SHARE_MAX * calls:
+                break
+            ages_s += [STEP_S * age for age, (failures, _) in minute if failures]
+        if ages_s and ages_s[0] < IDLE_S:
+            longest_s = max(longest_s, ages_s[-1] - ages_s[0])
+    return longest_s
 
 
 def failed_shares(node: NodeAnswers) -> Iterator[str]:

@@ -24,6 +24,7 @@ from cluster.management.http.data_endpoints import DataEndpoints
 from cluster.redis import channels
 from cluster.services.client_failures import REASONS_MAX
 from tests.cli.kit.simulated_shell import SimulatedShell
+from tests.core.telemetry.test_history import sample
 from tests.gateway.kit.identities import rules
 from tests.management.diagnosis.test_data_checks import seen_by
 from tests.redis.port.reports.test_failed_commands import failed
@@ -271,6 +272,39 @@ def test_failures_are_compared_with_attempts_of_their_own_kind(op, operations, t
     [found] = [x for x in diagnose(seen_by("n1", metrics=metrics)) if x.check == Check.REQUESTS]
     assert found.word == ("LOOK" if seen else "ok")
     assert (seen or "") in found.seen
+
+
+STEPS = {
+    "x": {"ordered_failures": 1, "ordered_calls": 1, "requests": 10_000},
+    "t": {"quorum_failures": 2, "requests": 100, "ordered_calls": 10_000},
+    "r": {"ordered_failures": 1, "ordered_calls": 1_000},
+    "+": {"ordered_calls": 1, "requests": 1},
+    "f": {"failures": 1, "requests": 1},
+    " ": {"requests": 0},
+}
+"""A step in which calls of one kind fail, fail rarely, succeed, are mistaken, or are absent."""
+
+
+@pytest.mark.parametrize(
+    ("steps", "is_wrong"),
+    [
+        ("x" * 25, True),
+        ("t" * 25, True),
+        ("x" * 24, False),
+        ("x+++++" * 6, True),
+        ("x".ljust(30) * 2, True),
+        ("x".ljust(30, "+") + "x", False),
+        ("x" * 60 + "+" * 12, False),
+        ("x" * 60 + " " * 36, False),
+        ("r" * 120, False),
+        ("f" * 120, False),
+    ],
+)
+def test_failures_that_the_cluster_causes_are_wrong_while_they_last(steps, is_wrong):
+    samples = [sample(number, **STEPS[each]) for number, each in enumerate(steps)]
+    survey = attrs.evolve(seen_by("n1"), samples={"n1": samples})
+    [found] = [each for each in diagnose(survey) if each.check == Check.REQUESTS]
+    assert (found.word == "WRONG") == is_wrong
 
 
 @pytest.mark.parametrize(
