@@ -49,7 +49,7 @@ from chaos.history.violation import (
 )
 from chaos.world.base import CRASHED, HeldRows
 from chaos.world.faults import Faults
-from cluster.core.reserved_keys import DATABASES
+from cluster.core.reserved_keys import DATABASES, database_label
 from cluster.environment import random_stream
 from cluster.errors import ClusterError
 from cluster.net.tcp.keep_alive import UNREACHABLE_AFTER_S
@@ -293,7 +293,7 @@ class Transacting(Faults):
             await trio.sleep(AGAIN_S)
 
     def _report_broken(self, database: int, why: str) -> None:
-        text = f"database {database} does not work {why}"
+        text = f"database {database_label(database)} does not work {why}"
         self.found([Violation(LIVENESS, text, at_s=self.now_s())])
 
     async def _ordered_settle(self, timeout_s: float, idle_s: float) -> None:
@@ -437,7 +437,7 @@ class Transacting(Faults):
             (ROWS_REMOVED, held.garbage, "row {} belongs to no key"),
         ):
             if found:
-                problem = f"in database {database}, {text.format(found[0])}."
+                problem = f"in database {database_label(database)}, {text.format(found[0])}."
                 self.found([Violation(violated, problem, at_s=self.now_s())])
         return held
 

@@ -28,7 +28,7 @@ from cluster.services.log_files.series import series_name
 from tests.cli.kit.simulated_shell import SimulatedShell
 from tests.cluster.ring.test_ordered_rows import RESP, copies_are_lost
 from tests.prometheus.recorded import firing, mistakes
-from tests.redis.port.ordered.kit import ask, leaders, ordered
+from tests.redis.port.ordered.kit import ask, counted, leaders, ordered
 
 pytestmark = [
     pytest.mark.nightly,
@@ -254,6 +254,20 @@ async def healthy_with_a_rolling_restart(stage):
 @virtual()
 async def test_a_healthy_run_is_quiet(play, nodes):
     monitor, headlines = await observed(play, nodes)
+    assert (monitor.outages, headlines, set().union(*firing(monitor.scrapes))) == ({}, [], set())
+
+
+@virtual()
+async def test_a_full_ordered_cache_is_quiet():
+    async def play(stage):
+        for name in stage.cluster.names:
+            stage.cluster.limit_disk(name, 3 * SMALL["memory_max_bytes"])
+        script = "redis.call('SET', redis.call('INCR', 'n'), ARGV[1])"
+        stage.call(3, "EVAL", script, 0, "v" * 50_000, database=17)
+        await trio.sleep(60)
+        assert counted(stage.cluster, "evicted_total")
+
+    monitor, headlines = await observed(play, resp_ordered_evict=(1,), **SMALL)
     assert (monitor.outages, headlines, set().union(*firing(monitor.scrapes))) == ({}, [], set())
 
 

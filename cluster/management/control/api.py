@@ -142,6 +142,7 @@ def _records_status(statistics: Mapping[str, int], recovery: RecoveryStatus) -> 
         "memory_bytes": statistics["records_held_bytes"],
         "row_bytes": statistics["records_row_bytes"],
         "row_bytes_max": statistics["row_bytes_max"],
+        "is_limited_by_disk": bool(statistics["is_limited_by_disk"]),
         "too_small": recovery.is_too_small,
         "tombstone_bytes": statistics["records_marker_bytes"],
         "protected_bytes": statistics["records_protected_bytes"],

@@ -1,7 +1,7 @@
 """Checks of `hypercache doctor` about the data: was any lost, is it safe, is there room?"""
 
 import shlex
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from cluster.client.control.answers import replicas_per_key
@@ -121,6 +121,9 @@ def _state(situation: Situation) -> Finding:
     if large and (largest := large[0].status["largest_state"]):
         seen.insert(0, f"most state is in {largest['keys']}")
         advice = largest["advice"]
+    room = "memory"
+    if _are_limited_by_disks(large):
+        room, advice = "disk space", _for_small_disks(each.id for each in large)
     is_refused = any(map(_refuses_state, large))
     result = "are refused" if is_refused else "will be refused when it is full"
     return judged(
@@ -128,7 +131,7 @@ def _state(situation: Situation) -> Finding:
         named(seen),
         f"keys from conditional or modifying calls are never evicted: {advice}",
         "less than half of its limit is used",
-        headline=f"State takes over half of its memory, and writes {result}",
+        headline=f"State takes over half of its {room}, and writes {result}",
         is_warning=not is_refused,
     ).about(each.id for each in large)
 
@@ -156,10 +159,13 @@ def _memory(situation: Situation) -> Finding:
         refused_per_hour += sum(each.in_an_hour("ordered_refused_full_total") for each in nodes)
     seen = [_memory_use_text(each) for each in full]
     headline = nodes_that((each.id for each in full), "is low on memory", "are low on memory")
+    affected = [each for each in nodes if each in full or each.metric("evicted_total")]
+    lacks_disk = _are_limited_by_disks(affected)
+    cause = "disk space is short" if lacks_disk else "memory is full"
     if evicted:
-        headline = "Keys were evicted because memory is full"
+        headline = f"Keys were evicted because {cause}"
     if refused_per_hour >= 1:
-        headline = "Writes are refused because memory is full"
+        headline = f"Writes are refused because {cause}"
         seen.insert(0, f"nodes refuse writes, {refused_per_hour:.0f} per hour")
     if evicted:
         rate = f", {share_text(evicted_share)} per hour" if evicted >= EVICTED_FEW else ""
@@ -183,6 +189,8 @@ def _memory(situation: Situation) -> Finding:
         small = [each.id for each in full]
         headline = nodes_that(small, "has too low a memory limit", "have too low a memory limit")
         advice = for_too_small(situation) if too_small else _for_low_limits(situation, small)
+    elif lacks_disk:
+        advice = _for_small_disks(each.id for each in affected)
     return judged(
         "there is memory for all values",
         named(seen),
@@ -190,7 +198,19 @@ def _memory(situation: Situation) -> Finding:
         "within --memory-max",
         headline=headline,
         is_warning=refused_per_hour < 1 and evicted_share < EVICTED_SHARE_MAX,
-    ).about(each.id for each in nodes if each in full or each.metric("evicted_total"))
+    ).about(each.id for each in affected)
+
+
+def _are_limited_by_disks(nodes: Sequence[NodeAnswers]) -> bool:
+    """Whether there are nodes, and more memory would let none of them hold more records."""
+    return bool(nodes) and all(each.status.get("is_limited_by_disk") for each in nodes)
+
+
+def _for_small_disks(ids: Iterable[str]) -> str:
+    return (
+        f"free space on the disk of {named(ids, ', ')}, or enlarge it, or store less "
+        "(docs/alerts/HyperCacheDiskFilling.md)"
+    )
 
 
 def _is_mostly_ordered(node: NodeAnswers) -> bool:
@@ -283,10 +303,7 @@ def _disks(situation: Situation) -> Finding:
         seen += small.values()
         lack = "no room for more data on disk" if full else "too little disk space"
         headlines.append(nodes_that(full or small, f"has {lack}", f"have {lack}"))
-        advice.append(
-            f"free space on the disk of {named(small, ', ')}, or enlarge it, or store less "
-            "(docs/alerts/HyperCacheDiskFilling.md)"
-        )
+        advice.append(_for_small_disks(small))
     if unreliable := [x.id for x in nodes if x.id not in late and _has_unreliable_disk(x)]:
         seen += [f"{x} saves now, but has often failed to in the last minutes" for x in unreliable]
         headlines.append(nodes_that(unreliable, "has an unreliable disk", "have unreliable disks"))

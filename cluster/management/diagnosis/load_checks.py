@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise
 from typing import Any, Final
 
+from cluster.core.reserved_keys import shown_name
 from cluster.core.telemetry.history import SAMPLES_MAX, STEP_S, Sample
 from cluster.core.telemetry.load import BUSY_MAX, RECENT, busy_after_loss, load_of
 from cluster.management.diagnosis.advice import for_load, with_restarts
@@ -56,7 +57,9 @@ def _flood_text(node: NodeAnswers, top: Mapping[str, Any] | None) -> str:
     text = f"{node.id} is busy, and receives {rate} per second in large values"
     if not top or not top["client"]:
         return text
-    key = f"the key {top['key']!r:.100}" if "key" in top else "one key"
+    key = "one key"
+    if "key" in top:
+        key = f"the key {shown_name(top['key'].encode()).decode()!r:.100}"
     client = f"{_percent(top['client_share'])} from the client {top['client']}"
     return f"{text}: {client}, {_percent(top['key_share'])} for {key}"
 

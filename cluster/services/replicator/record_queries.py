@@ -164,6 +164,7 @@ class RecordQueries:
                 `records_bytes`, describe its contents.
             row_bytes_max: the limit on the rows of ordered databases, or 0 if there is none.
             protected_bytes_max: the limit on state, or 0 if there is none.
+            is_limited_by_disk: 1 if the disk has room for fewer records than the memory.
             clock_refused: clock readings in frames and writes that were too far ahead.
         """
         of_table = attrs.asdict(self._replicas.table.statistics())
@@ -180,6 +181,7 @@ class RecordQueries:
                 "records": record_count,
                 **{f"records_{name}": value for name, value in of_table.items()},
                 "row_bytes_max": limit.row_bytes_max if limit else 0,
+                "is_limited_by_disk": int(bool(limit and limit.disk_shortage)),
                 "protected_bytes_max": self._coordinator.protected_room.state_bytes_max,
                 "clock_refused": self._clock.refused,
             },

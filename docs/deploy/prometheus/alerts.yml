@@ -279,7 +279,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: The data in use does not fit into memory, and much of it is evicted
+          summary: The data in use does not fit in memory or on disk, and much of it is evicted
           runbook: docs/alerts/HyperCacheEvictions.md
 
       - alert: HyperCacheStateGrows

@@ -149,7 +149,11 @@ class Replicator(Behaviour):
                 held = attrs.asdict(table.statistics())
                 counts = {f"records_{name}": count for name, count in held.items()}
                 counts |= {"records_held_bytes": 7 + 128 * len(table), "records_marker_bytes": 0}
-                counts |= {"records_protected_bytes": 0, "row_bytes_max": 0}
+                counts |= {
+                    "records_protected_bytes": 0,
+                    "row_bytes_max": 0,
+                    "is_limited_by_disk": 0,
+                }
                 counts["protected_bytes_max"] = 0
                 ctx.reply({**counts, "records": len(table), "records_bytes": 7, "requests": 3})
             case GetSlowRequests():

@@ -72,6 +72,7 @@ async def test_status():
             "ordered_records": 0,
             "row_bytes": 0,
             "row_bytes_max": 0,
+            "is_limited_by_disk": False,
             "protected_bytes_max": 0,
             "largest_state": None,
             "logs": [],

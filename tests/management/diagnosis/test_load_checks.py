@@ -176,3 +176,10 @@ def test_refusals_right_after_a_pause_are_no_overload(samples):
 def test_a_pause_does_not_hide_an_overload(samples):
     found = finding(with_samples([PAUSE, RESUMED], samples), REFUSALS)
     assert (found.word, found.seen.count("pause")) == ("WRONG", 1)
+
+
+def test_a_flood_names_an_ordered_key_as_its_client_selects_it():
+    top = {"client": "web", "client_share": 1, "key": "redis-db16:jobs", "key_share": 1}
+    survey = seen_by("n1", metrics=[("large_write_bytes_per_second", 9 * MIB)])
+    survey = attrs.evolve(survey, samples={"n1": minutes(1, busy=0.9)}, large_writes={"n1": top})
+    assert "'ordered 0:jobs'" in finding(survey, "large values are written sparingly").seen
