@@ -25,8 +25,6 @@ ELEMENTS: Final = 25
 """A list of this length leaves garbage when it is evicted."""
 ELEMENT: Final = "e" * 3_000
 BACKLOG_SHARES: Final = 0.4, 0.6, 0.8, FULL
-BURST_PAUSE_S: Final = 0.5
-"""The backlog grows in bursts. In one piece, it would fill these small nodes within one lag."""
 KEPT: Final = [f"kept-{number}" for number in range(20)]
 
 
@@ -94,7 +92,6 @@ async def _share_with_cache(trial: QueueTrial, sick: str) -> None:
     await trio.sleep(NOTICED_S)
     await user.write(trial.rng.choice((0.0, 0.5)))
     for share in BACKLOG_SHARES:
-        await trio.sleep(BURST_PAUSE_S)
         await trial.set_backlog(share)
         if share == BACKLOG_SHARES[1]:
             await user.check_lists()

@@ -30,6 +30,7 @@ from cluster.core.log.quorum import Quorum
 from cluster.core.log.relays import DIRECT, send_by, ways_to
 from cluster.core.log.replica import LogReplica
 from cluster.core.log.reports import LogEvent
+from cluster.core.owners.memory_sizes import UNLIMITED_BYTES
 from cluster.core.types import NodeId
 
 COPY_BYTES_S: Final = 64 << 20
@@ -194,6 +195,8 @@ class LogSender:
                 self._plan(follower, now + (min(wait_s, PROBE_MAX_S) if status.is_full else wait_s))
         elif status.is_overrun:
             self._plan(follower, now + HEARTBEAT_S)
+        elif self._waits_for_room(follower, status):
+            self._plan(follower, now + LAG_S)
         elif was_copying:
             sent_at = request.sent_at if request else now
             self._plan(follower, sent_at + self._host.limits.part_bytes / COPY_BYTES_S)
@@ -245,7 +248,7 @@ class LogSender:
             follower.due_at = inf
             return
         log, status, now = self._log, follower.status, self._host.clock()
-        if status is None or status.is_overrun:
+        if status is None or status.is_overrun or self._waits_for_room(follower, status):
             follower.number = self._number = self._number + 1
             self._send_append(follower, log.last, [])
             is_large = False
@@ -267,6 +270,15 @@ class LogSender:
             is_large = True
         follower.request = SentRequest(now, is_large, log.last)
         self._plan(follower, now + LAG_S + 2 * follower.delay_s)
+
+    def _waits_for_room(self, follower: Follower, status: LogStatus) -> bool:
+        """Whether to hold back what a full owner lacks, until its caches have shrunk.
+
+        Their evictions are in other logs, and this one could overtake them by its whole backlog.
+        """
+        if not (status.is_full and status.is_making_room) or follower.node in self.urgent:
+            return False
+        return status.cache_bytes_max == UNLIMITED_BYTES and status.last != self._log.last
 
     def _send_append(
         self,

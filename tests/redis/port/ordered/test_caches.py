@@ -1,12 +1,14 @@
 """Databases that `--resp-ordered-evict` declares to be caches, beside a queue in database 16."""
 
 import itertools
+from contextlib import suppress
 
 import pytest
 import trio
 
 from actors.testing import virtual
 from cluster.core.log.register_store import StoreFailedError
+from cluster.errors import StoreFull
 from cluster.redis.core.ordered.caches import eviction, victims
 from cluster.redis.core.ordered.leading.term import LeaderTerm
 from tests.cli.kit.simulated_shell import SimulatedShell
@@ -37,8 +39,8 @@ async def fill(link, count=FITTING, prefix="k", value=VALUE, at_once=10):
     return [each for each in answers if each != "OK"]
 
 
-async def push_until_refused(link, at_once=10):
-    while isinstance(answer := await ask(link, "RPUSH", "q", *[VALUE] * at_once), int):
+async def push_until_refused(link, at_once=10, value=VALUE):
+    while isinstance(answer := await ask(link, "RPUSH", "q", *[value] * at_once), int):
         assert answer < 2 * FITTING
     assert "OOM" in str(answer)
     return await say(link, "LLEN q")
@@ -84,7 +86,8 @@ async def test_a_cache_keeps_its_popular_keys_and_leaves_room(nodes, eviction_op
         assert await say(cache, *[hot] * 200) == 10
         assert counted(cluster, "commits_total") == commits
         assert not [line for line in await doctor(cluster) if "memory" in line]
-        assert not cluster["n1"].total("hypercache_dist_full_refusals_total")
+        for name in ("full_refusals_total", "evicted_total"):  # alerts read these
+            assert not cluster["n1"].total(f"hypercache_dist_{name}")
 
 
 @pytest.mark.parametrize("leader", ["idle", "restarted", "killed"])
@@ -142,6 +145,22 @@ async def test_a_cache_gives_way_on_the_disks_of_a_majority(small):
         assert await say(cache, "DBSIZE") == 0
 
 
+@pytest.mark.parametrize("method", ["set", "add"])
+@virtual()
+async def test_doctor_blames_a_small_disk_and_not_the_memory(method):
+    async with ordered(1, **OPTIONS) as (cluster, _), cluster.client() as native:
+        cluster.limit_disk("n1", MEMORY_BYTES)
+        await trio.sleep(2)
+        with suppress(StoreFull):
+            for number in range(30):
+                await getattr(native, method)(f"k{number}", VALUE * 5)
+                await trio.sleep(0.1)
+        (line,) = [each for each in await doctor(cluster) if each.startswith("WRONG")]
+        assert "disk space" in line
+        assert "enlarge it" in line
+        assert "--memory-max" not in line
+
+
 @virtual()
 async def test_an_undersized_owner_does_not_shrink_the_cache():
     async with ordered(**OPTIONS | {"memory_max_bytes": 3 * MEMORY_BYTES}) as (cluster, connect):
@@ -178,6 +197,37 @@ async def test_a_burst_and_one_large_command_take_the_room_of_a_cache(database):
         bits = [["SETBIT", f"bits{number}", 400_000, 1] for number in range(8)]
         assert await link.ask(bits, 60) == [0] * 8
         assert counted(cluster, "refused_full_total") == 0
+
+
+@virtual()
+async def test_a_follower_that_hears_late_of_evictions_stays_within_its_limit():
+    limit_bytes, held_bytes = 7 * MEMORY_BYTES, []
+    options = OPTIONS | {"memory_max_bytes": limit_bytes, "value_max_bytes": 256 << 10}
+    async with ordered(eviction="none", **options) as (cluster, connect):
+
+        async def sample():
+            while True:
+                held_bytes.append(cluster["n3"].total("hypercache_dist_memory_bytes"))
+                await trio.sleep(0.005)
+
+        queue = await connect("n1", QUEUE)
+        assert await say(queue, "LLEN q") == 0
+        assert await fill(await connect("n2", CACHE), 36, value=VALUE * 50, at_once=2) == []
+        await trio.sleep(0.5)
+        cluster.network.faults.delay("n2", "n3", 0.1, 0.1)
+        cluster["n3"].node.system.suspend("ordered")  # it then needs a copy, which stops no push
+        assert await ask(queue, "RPUSH", "q", VALUE) == 1
+        await trio.sleep(0.06)
+        for _ in range(8):
+            await ask(queue, "RPUSH", "q", VALUE * 50)
+        cluster["n3"].node.system.resume("ordered")
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(sample)
+            assert await push_until_refused(queue, 1, VALUE * 50) >= 30
+            await trio.sleep(2)
+            nursery.cancel_scope.cancel()
+        assert max(held_bytes) <= 1.1 * limit_bytes
+        assert size_at(cluster, "n3", QUEUE) > 0.8 * limit_bytes
 
 
 @virtual()
@@ -239,6 +289,26 @@ async def test_an_eviction_is_a_change_like_any_other():
         await trio.sleep(3)
         assert await say(cache, "RPUSH empty 1") == 1
         assert await popper.receive() == ["empty", "1"]
+
+
+@pytest.mark.parametrize("is_evicted", [False, True])
+@virtual()
+async def test_a_popped_element_comes_back_even_if_its_list_was_evicted(is_evicted):
+    async with ordered(resp_redeliver="all", **OPTIONS) as (cluster, connect):
+        cache, queue = await connect("n2", CACHE), await connect("n2", QUEUE)
+        assert await say(cache, "LLEN jobs") == await say(queue, "LLEN q") == 0
+        worker = await connect("n1", CACHE)
+        await worker.send(["BLPOP", "jobs", 0])
+        assert await fill(cache) == []
+        assert await say(cache, "RPUSH jobs a b") == 2
+        assert await worker.receive() == ["jobs", "a"]
+        cluster.kill("n1")
+        if is_evicted:
+            await push_until_refused(queue)
+            assert await say(cache, "DBSIZE") == 0
+            await say(queue, "DEL q")
+        await trio.sleep(12)
+        assert await say(cache, "LRANGE jobs 0 -1") == (["a"] if is_evicted else ["a", "b"])
 
 
 @virtual()

@@ -1,12 +1,19 @@
 """Which keys a cache evicts, and what that leaves in its rows."""
 
 import random
+from itertools import batched
+from types import SimpleNamespace
+from unittest.mock import Mock, patch
 
 import pytest
 
+from cluster.core.log.memory import RowMemory
+from cluster.core.log.table import RowTable
+from cluster.redis.core.ordered.caches.eviction import STEP_ROWS, CacheEviction
 from cluster.redis.core.ordered.caches.shares import share_of
 from cluster.redis.core.ordered.caches.victims import VICTIMS_MAX, can_shrink
 from cluster.redis.core.ordered.commands import layout
+from cluster.redis.core.ordered.runtime.counts import OrderedCounts
 from tests.measure.ordered.caches import CoreCache, hit_rates
 from tests.redis.core.ordered.commands.run import Store
 
@@ -63,6 +70,27 @@ def test_a_choice_reads_a_bounded_sample():
     cache = CoreCache(2_000)
     cache.mset({b"%d" % number: b"1" for number in range(2_000)})
     assert len(cache.rows.victims(10**6)) == VICTIMS_MAX
+
+
+@pytest.mark.parametrize("keys", [10_000, pytest.param(1_000_000, marks=pytest.mark.nightly)])
+def test_a_commit_reads_and_changes_few_rows_although_the_share_has_halved(keys):
+    cache = CoreCache(keys)
+    for numbers in batched(range(keys), 100_000, strict=False):
+        cache.mset({b"%d" % number: b"1" for number in numbers})
+    rows, host = cache.rows, SimpleNamespace(memory=RowMemory(), counts=OrderedCounts())
+    replica = SimpleNamespace(database=17, cache_bytes_max=rows.table.memory_bytes // 2)
+    replication = SimpleNamespace(followers={}, disk_shortage=lambda: None)
+    eviction = CacheEviction(rows, replica, replication, Mock(), host)
+    for _ in range(2):
+        assert eviction.is_due
+        with patch.object(RowTable, "block", autospec=True, side_effect=RowTable.block) as reads:
+            eviction.step(cache.view(), clean=Mock())
+        assert STEP_ROWS <= rows.mark() <= STEP_ROWS + 2 * VICTIMS_MAX
+        assert reads.call_count < STEP_ROWS / 2
+        rows.keep()
+        assert not eviction.is_owed, "commands are answered between the steps"
+        eviction.end_commit()
+    assert cache.dbsize() + host.counts.evicted == keys
 
 
 @pytest.mark.slow
