@@ -20,7 +20,7 @@ from chaos.clients.ordered.keys import TASKS, Piece
 from chaos.clients.redis.client import PLAIN
 from chaos.clients.redis.link import Command
 from chaos.history.violation import FULL_DISK, LIVENESS
-from chaos.simulated.rows import held_bytes, is_owner, stored_log
+from chaos.simulated.rows import held_bytes, is_owner, rows_bytes, stored_log
 from chaos.simulated.world import SimulatedWorld
 from cluster.core.reserved_keys import DATABASES
 from cluster.environment import random_stream
@@ -111,7 +111,7 @@ class QueueTrial:
             NodeUsage(
                 at_s=self.world.now_s(),
                 node=node,
-                data_bytes=sum(stored_log(life, each).table.memory_bytes for each in _USED),
+                data_bytes=sum(rows_bytes(life, each) for each in _USED),
                 file_bytes=cluster.disks[node].used_bytes,
                 held_bytes=sum(held_bytes(life, each) for each in _USED),
             )

@@ -48,12 +48,18 @@ from cluster.cli.backups.target import has_keys
 from cluster.cli.exits import DONE, INTERRUPTED, NOT_FOUND
 from cluster.cli.parsing import Commands, checked
 from cluster.cli.shell import Shell
-from cluster.cli.terminal.output import write
+from cluster.cli.terminal.output import readable, write
 from cluster.cli.terminal.progress import Show, shown_progress
 from cluster.cli.terminal.quoting import unquoted_prefix
 from cluster.config.redis_ports import PortKind, database_number
 from cluster.core.journal.frames import Stored
-from cluster.core.reserved_keys import DATABASES, database_label, stored_name
+from cluster.core.reserved_keys import (
+    DATABASES,
+    SHOWN_PREFIXES,
+    database_label,
+    split_name,
+    stored_name,
+)
 from cluster.core.types import CoreError
 from cluster.errors import ClusterError, ConfigError, Forbidden, Unavailable
 from cluster.gateway.own_client import ClientStore
@@ -343,6 +349,12 @@ async def _write_keys(
             await exporter.run(show, retrying(shell.output.remark))
     for name, why in exporter.silent.items():
         shell.output.remark(f"node {name} is silent: {why}; the others have listed all its keys")
+    if arguments.prefix and not place.keys and split_name(arguments.prefix)[0] is None:
+        example = SHOWN_PREFIXES[DATABASES.start] + arguments.prefix
+        shell.output.remark(
+            "no key has this prefix; for the ordered port, begin it with the database, as in "
+            f"'{readable(example)}'"
+        )
     return exporter
 
 

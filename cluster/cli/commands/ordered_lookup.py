@@ -12,7 +12,6 @@ from typing import Any, Final
 
 from cluster.cli.shell import Shell
 from cluster.cli.terminal.quoting import quoted_key
-from cluster.client.control.key_listing import Control
 from cluster.core.reserved_keys import DATABASES, NAME_PREFIXES, database_label, split_name
 from cluster.errors import ClusterError, ConfigError, Unavailable
 
@@ -42,38 +41,28 @@ async def find_in_ordered(
 
     A failed lookup is reported, but does not stop a command that needs no ordered database.
     """
-    if (found := await look_up(shell, cache.control, keys, prefix)) is None:
+    try:
+        rows = (await cache.control("databases"))["databases"]
+        if prefix and (row := next((each for each in rows if "error" in each), None)):
+            raise Unavailable(row["error"])
+        used = [row["database"] for row in rows if row.get("keys") != 0]
+        found = await _with_prefix(cache, used, prefix) if prefix else await _one(cache, used, keys)
+    except ClusterError as error:
+        shell.output.remark(f"cannot check the ordered databases for these keys: {error}")
+        return ""
+    if found is None:
         return ""
     database, key = found
     return f"{quoted_key(key)} exists in {_inaccessible(database)}"
 
 
-async def look_up(
-    shell: Shell, control: Control, keys: Sequence[bytes], prefix: bytes = b""
-) -> tuple[int, bytes] | None:
-    """Like `find_in_ordered`, but return the database and the key."""
-    try:
-        rows = (await control("databases"))["databases"]
-        if prefix and (row := next((each for each in rows if "error" in each), None)):
-            raise Unavailable(row["error"])
-        used = [row["database"] for row in rows if row.get("keys") != 0]
-        return (
-            await _with_prefix(control, used, prefix) if prefix else await _one(control, used, keys)
-        )
-    except ClusterError as error:
-        shell.output.remark(f"cannot check the ordered databases for these keys: {error}")
-        return None
-
-
-async def _one(
-    control: Control, used: list[int], keys: Sequence[bytes]
-) -> tuple[int, bytes] | None:
+async def _one(cache: Any, used: list[int], keys: Sequence[bytes]) -> tuple[int, bytes] | None:
     if not (used and keys):
         return None
     count = min(LOOKUPS_MAX, max(1, LOOKUP_BYTES // (3 + max(map(len, keys)))))
     for batch in batched(keys, count, strict=False):
         names = b",".join(map(base64.b64encode, batch)).decode()
-        rows = (await control("databases", find=names))["databases"]
+        rows = (await cache.control("databases", find=names))["databases"]
         if row := next((each for each in rows if "found" in each), None):
             return row["database"], batch[row["found"]]
         if row := next((each for each in rows if "error" in each), None):
@@ -81,9 +70,7 @@ async def _one(
     return None
 
 
-async def _with_prefix(
-    control: Control, used: list[int], prefix: bytes
-) -> tuple[int, bytes] | None:
+async def _with_prefix(cache: Any, used: list[int], prefix: bytes) -> tuple[int, bytes] | None:
     from cluster.cli.backups.ordered_keys import ordered_parts  # noqa: PLC0415 - slow to import
 
     def fail(damage: str) -> None:
@@ -91,7 +78,7 @@ async def _with_prefix(
 
     for database in used:
         name = NAME_PREFIXES[database] + prefix
-        async with aclosing(ordered_parts(control, name, lambda ask: ask(), fail)) as parts:
+        async with aclosing(ordered_parts(cache.control, name, lambda ask: ask(), fail)) as parts:
             if part := await anext(parts, None):
                 return database, part.pieces[0].key
     return None

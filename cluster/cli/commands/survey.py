@@ -17,7 +17,6 @@ from cluster.cli.asking import (
 )
 from cluster.cli.commands.doctor import advice_with_target, take_survey
 from cluster.cli.commands.keys import list_keys
-from cluster.cli.commands.ordered_lookup import look_up
 from cluster.cli.commands.replicas import show_replicas
 from cluster.cli.exits import DONE, UNAVAILABLE
 from cluster.cli.parsing import Commands, checked
@@ -259,7 +258,7 @@ async def _ring(shell: Shell, arguments: argparse.Namespace) -> int:
     if "owners" in body:
         shell.output.line(_owners_text(body, database))
     if database is None and key:
-        await _show_ordered_namesake(shell, key)
+        await _remark_on_ordered_port(shell, key)
     return DONE
 
 
@@ -268,17 +267,15 @@ def _owners_text(body: Mapping[str, Any], database: int | None) -> str:
     return text if database is None else f"all keys of {database_label(database)} are in {text}"
 
 
-async def _show_ordered_namesake(shell: Shell, key: bytes) -> None:
-    """Also name the owners of a key of that name at the ordered port, which users may mean."""
-
-    async def control(topic: str, **arguments: str) -> Any:
-        _, body = await first_answer(shell, topic, arguments)
-        return body
-
-    if found := await look_up(shell, control, [key]):
-        database, _ = found
-        owners = _owners_text(await find_ring(shell, database=str(database)), database)
-        shell.output.remark(f"{quoted_key(key)} also exists at the ordered port: {owners}")
+async def _remark_on_ordered_port(shell: Shell, key: bytes) -> None:
+    """Also name the owners of that key in the ordered databases, which the user may mean."""
+    try:
+        _, status = await first_answer(shell, "databases", {})
+        for database in [row["database"] for row in status["databases"] if row.get("leader")]:
+            owners = _owners_text(await find_ring(shell, database=str(database)), database)
+            shell.output.remark(f"if you mean {quoted_key(key)} at the ordered port: {owners}")
+    except ClusterError as error:
+        shell.output.remark(f"the ordered databases cannot be read: {error}")
 
 
 def progress_of(change: Mapping[str, Any]) -> tuple[int, int]:

@@ -42,7 +42,7 @@ class Sample:
         direct_writes: writes on the direct path: each is counted by all replicas.
         hits: keys that were read and had a value.
         misses: keys that were read and had none.
-        evicted: records evicted.
+        evicted: records evicted, and keys of the ordered databases that this node leads.
         repaired: records fixed by read repair or anti-entropy.
         hints: pending hints at the end of the sample.
         memory_bytes: record memory at the end of the sample.
@@ -158,7 +158,8 @@ class _Totals:
             direct_writes=total_of(registry, "direct_requests_total", "write"),
             hits=total_of(registry, "keys_read_total", "hit"),
             misses=total_of(registry, "keys_read_total", "miss"),
-            evicted=total_of(registry, "evicted_total"),
+            evicted=total_of(registry, "evicted_total")
+            + total_of(registry, "ordered_evicted_total"),
             repaired=total_of(registry, "repair_keys_total", "in")
             + total_of(registry, "read_repairs_total", "sent")
             + total_of(registry, "read_repairs_total", "written_back"),

@@ -177,8 +177,8 @@ def _memory(situation: Situation) -> Finding:
     if any(map(_is_mostly_ordered, full)):
         more_for_rows = "raise --memory-max on all nodes, since each owner holds a database whole"
         advice = (
-            "let the queues of the ordered databases drain, delete keys (hypercache large-keys), "
-            "or declare caches with --resp-ordered-evict; "
+            "let the queues of the ordered databases drain, or delete keys (hypercache "
+            "large-keys); if --resp-ordered-evict lacks a database that is only a cache, add it; "
             f"otherwise {with_restarts(situation, more_for_rows)}"
         )
     if any(map(_marker_bytes, full)):
@@ -208,7 +208,8 @@ def _are_limited_by_disks(nodes: Sequence[NodeAnswers]) -> bool:
 
 def _for_small_disks(ids: Iterable[str]) -> str:
     return (
-        f"free space on the disk of {named(ids, ', ')}, or enlarge it, or store less "
+        f"free space on the disk of {named(ids, ', ')}, or enlarge it, or store less: let "
+        "queues drain, or delete keys. Compaction needs up to two thirds of the space "
         "(docs/alerts/HyperCacheDiskFilling.md)"
     )
 

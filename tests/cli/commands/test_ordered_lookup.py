@@ -57,7 +57,10 @@ async def test_commands_say_where_the_key_is():
 @virtual()
 async def test_ring_names_the_owners_of_an_ordered_key():
     async with memory_cluster(5) as cluster:
+        assert (await run(cluster, "ring", "jobs")).err == ""
         await call(cluster, ["rpush", "jobs", "x"], database=18)
+        empty = await run(cluster, "export", "-", "--prefix", "jobs")
+        assert "'ordered 0:jobs'" in empty.err
         statuses = json.loads((await run(cluster, "status", "--json")).out)["nodes"]
         holders = {each["node"] for each in statuses if each["logs"]}
         plain = await run(cluster, "ring", "jobs")
@@ -66,8 +69,7 @@ async def test_ring_names_the_owners_of_an_ordered_key():
             line = (await run(cluster, "ring", name)).out.decode().splitlines()[-1]
             assert line.startswith("all keys of ordered 2 are in partition")
             assert {*line.rpartition(": ")[2].split(", ")} == holders
-            assert plain.err.endswith(f"jobs also exists at the ordered port: {line}\n")
-        assert (await run(cluster, "ring", "other")).err == ""
+            assert plain.err.endswith(f"if you mean jobs at the ordered port: {line}\n")
         assert b"ordered 2:jobs" in (await run(cluster, "large-keys")).out
         assert b"redis-db18:jobs" in (await run(cluster, "large-keys", "--json")).out
 
