@@ -67,8 +67,8 @@ class LeaderLateness:
         self._surveys: Final = deque[_TimedSurvey](maxlen=SURVEYS_KEPT)
         self._answers: Final[dict[NodeId, LogSurveyed]] = {}
         self._leader: NodeId | None = None
-        self._late_s = self._replaced_s = 0.0
-        """The delay of this leader if it is late, and that of the one before."""
+        self._leader_s = self._replaced_s = 0.0
+        """The delay of this leader, and that of the one before."""
         self._watch_until = self._compared_until = -inf
         self.due_at, self.is_prompt = inf, False
 
@@ -77,7 +77,7 @@ class LeaderLateness:
         now = self._scheduler.now
         self._watch_until = now + WATCH_S
         if took_s and self._leader == self._host.node:  # it cannot survey itself
-            self._late_s = took_s
+            self._leader_s = took_s
         if self.due_at == inf:
             self.due_at = now
             self._scheduler.nudge()
@@ -103,11 +103,11 @@ class LeaderLateness:
         now = self._scheduler.now
         self.due_at, self.is_prompt = now + self._host.rng.uniform(*SURVEY_PAUSE_S), False
         if now >= self._watch_until:
-            self.due_at, self._leader, self._late_s = inf, None, 0.0
+            self.due_at, self._leader, self._leader_s = inf, None, 0.0
             return None
         if leader not in (None, self._leader):
             self._surveys.clear()
-            self._leader, self._replaced_s, self._late_s = leader, self._late_s, 0.0
+            self._leader, self._replaced_s, self._leader_s = leader, self._leader_s, 0.0
             self._compared_until = now + COMPARED_S
         return None if leader is None or leader == self._host.node else self._compare(leader)
 
@@ -117,15 +117,16 @@ class LeaderLateness:
         usual_s = self._majority_delay_s(leader, owners)
         limit_s = late_after_s(usual_s)
         late_at = [x.sent_at for x in self._surveys if self._delay_s(x, leader, DIRECT) > limit_s]
+        delay_s = min(fmean(self._delays_s(leader, way)) for way in (DIRECT, *relays))
+        if self._surveys:  # even if it is prompt: another node may replace it for being late
+            self._leader_s = delay_s
         if len(self._surveys) >= SURVEYS_MIN and usual_s < inf:
-            delay_s = min(fmean(self._delays_s(leader, way)) for way in (DIRECT, *relays))
             self.is_prompt = delay_s <= limit_s
-            self._late_s = 0.0 if self.is_prompt else delay_s
             is_faster = self.is_prompt and delay_s * FASTER < self._replaced_s
             if is_faster or self._scheduler.now >= self._compared_until:
                 self._replaced_s = 0.0
             is_lasting = late_at and late_at[-1] - late_at[0] >= LATE_FOR_S
-            if is_lasting and self._late_s > late_after_s(self._replaced_s):
+            if is_lasting and delay_s > max(limit_s, late_after_s(self._replaced_s)):
                 self._surveys.clear()  # if no other owner can take over, ask again only later
                 return Reason.LEADER_LATE.given(
                     leader=leader, leader_ms=ms(delay_s), others_ms=ms(usual_s)
