@@ -6,7 +6,7 @@
 4. The database is filled once more, and `FLUSHDB` must make room.
 """
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 from typing import Any, Final
 
 import trio
@@ -40,10 +40,6 @@ _EPISODES: Final[tuple[QueueEpisode, ...]] = (
 )  # fmt: skip
 EPISODES: Final = {each.name: each for each in _EPISODES}
 
-OBSERVERS: Final[tuple[Callable[[QueueTrial], Awaitable[None]], ...]] = (
-)  # fmt: skip
-"""These run beside all episodes, and return once `QueueTrial.is_over` is set."""
-
 BACKLOG_TASKS: Final = 25
 SAMPLE_S: Final = 5.0
 """Seconds between two of the world's own samples."""
@@ -66,8 +62,6 @@ def queue_scenario(
         trial = QueueTrial(world, sizes)
         world.spawn(trial.sample)
         async with trio.open_nursery() as nursery:
-            for observer in OBSERVERS:
-                nursery.start_soon(observer, trial)
             await _build_backlog(trial)
             for node in world.nodes:
                 nursery.start_soon(trial.work, node)

@@ -113,6 +113,7 @@ class QueueTrial:
                 node=node,
                 data_bytes=sum(rows_bytes(life, each) for each in _USED),
                 file_bytes=cluster.disks[node].used_bytes,
+                disk_bytes=cluster.disks[node].size_bytes,
                 held_bytes=sum(held_bytes(life, each) for each in _USED),
             )
             for node, life in cluster.lives.items()

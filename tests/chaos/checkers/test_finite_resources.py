@@ -66,6 +66,17 @@ def test_files_may_lag_behind_shrinking_data_but_not_run_ahead_of_growing_data()
     assert excesses(small, large) == [0]
 
 
+def test_files_that_filled_a_small_disk_get_one_compaction_on_a_larger_one():
+    def files(megabytes, disk_megabytes=100):
+        sizes = {"file_bytes": megabytes * MB, "disk_bytes": disk_megabytes * MB}
+        return {"data_bytes": 8 * MB, **sizes}
+
+    assert excesses(files(20, 20), files(30)) == []
+    assert excesses(files(20, 20), files(31)) == [1]
+    assert excesses(files(20), files(30)) == [1]
+    assert excesses(files(20, 20), files(30), files(10), files(30)) == [3]
+
+
 @pytest.mark.parametrize(
     ("behind", "took_s", "spare_bytes_s", "holds"),
     [
