@@ -9,7 +9,7 @@ also through n3, and from n3 after 1 ms. After `LATE_FOR_S`, n2 has another owne
 were as late as n1, or n1 were prompt through n3, the fault would not be n1's.
 
 A leader may also be late because of its work, which only trying another one shows. So the next
-leader is compared with the replaced one, too, until it has proved to be much faster.
+leader is compared with the replaced one, too, until it has proved to be fast.
 """
 
 from collections import deque
@@ -21,7 +21,7 @@ from typing import Final
 import attrs
 
 from cluster.core.evidence import Evidence, Reason, ms
-from cluster.core.log.follower import late_after_s
+from cluster.core.log.follower import SLOW_S, late_after_s
 from cluster.core.log.messages import LogSurvey, LogSurveyed
 from cluster.core.log.relays import DIRECT, send_by
 from cluster.core.log.scheduler import FlowScheduler
@@ -38,9 +38,8 @@ LATE_FOR_S: Final = 3.0
 """The least time between the first and the last late answer. One stall is no reason to move."""
 LONG_WORK_MAX_S: Final = 0.1
 """An answer may wait for some slices of a long script. So much of such work is excused."""
-FASTER: Final = 4
 COMPARED_S: Final = 300.0
-"""A leader is compared with the replaced one until it is so many times faster, or for so long."""
+"""A leader is compared with the replaced one until it answers within `SLOW_S`, or for so long."""
 
 
 @attrs.frozen
@@ -68,7 +67,7 @@ class LeaderLateness:
         self._answers: Final[dict[NodeId, LogSurveyed]] = {}
         self._leader: NodeId | None = None
         self._leader_s = self._replaced_s = 0.0
-        """The delay of this leader, and that of the one before."""
+        """The highest delay of this leader, and that of the one before."""
         self._watch_until = self._compared_until = -inf
         self.due_at, self.is_prompt = inf, False
 
@@ -77,7 +76,7 @@ class LeaderLateness:
         now = self._scheduler.now
         self._watch_until = now + WATCH_S
         if took_s and self._leader == self._host.node:  # it cannot survey itself
-            self._leader_s = took_s
+            self._leader_s = max(self._leader_s, took_s)
         if self.due_at == inf:
             self.due_at = now
             self._scheduler.nudge()
@@ -119,11 +118,10 @@ class LeaderLateness:
         late_at = [x.sent_at for x in self._surveys if self._delay_s(x, leader, DIRECT) > limit_s]
         delay_s = min(fmean(self._delays_s(leader, way)) for way in (DIRECT, *relays))
         if self._surveys:  # even if it is prompt: another node may replace it for being late
-            self._leader_s = delay_s
+            self._leader_s = max(self._leader_s, delay_s)
         if len(self._surveys) >= SURVEYS_MIN and usual_s < inf:
             self.is_prompt = delay_s <= limit_s
-            is_faster = self.is_prompt and delay_s * FASTER < self._replaced_s
-            if is_faster or self._scheduler.now >= self._compared_until:
+            if delay_s <= SLOW_S or self._scheduler.now >= self._compared_until:
                 self._replaced_s = 0.0
             is_lasting = late_at and late_at[-1] - late_at[0] >= LATE_FOR_S
             if is_lasting and delay_s > max(limit_s, late_after_s(self._replaced_s)):
