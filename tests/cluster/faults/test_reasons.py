@@ -120,7 +120,7 @@ async def test_reasons_of_redis_commands(database):
             "error",
             "full",
         ]
-        assert ("no memory left" if database else "--eviction") in full[1]
+        assert ("no memory or disk space left" if database else "--eviction") in full[1]
         assert ("database ordered 0" if database else "unreachable: n2, n3") in away[1]
 
 

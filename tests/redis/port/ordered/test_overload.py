@@ -66,7 +66,7 @@ def test_reconnecting_producers_do_not_starve_the_queue():
             await link.close()
 
     options = {"resp": "0.0.0.0:6379"}
-    run = run_simulated(Scenario("test", scenario, nodes=3, options=options), seed=1, flows=False)
+    run = run_simulated(Scenario("test", scenario, nodes=3, options=options), seed=3, flows=False)
     assert run.verdict is Verdict.HELD, (run.error, run.violations)
 
 

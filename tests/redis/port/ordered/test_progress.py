@@ -137,7 +137,7 @@ async def test_each_command_is_answered_before_clients_repeat_it(node):
 
     async def fail(link):
         with trio.fail_after(4.5):
-            assert "ordered database" in (await say(link, "RPUSH q a")).text
+            assert "database ordered 0" in (await say(link, "RPUSH q a")).text
 
     async with ordered() as (cluster, connect), trio.open_nursery() as nursery:
         await say(await connect("n1"), "INCR n")

@@ -30,6 +30,7 @@ from cluster.redis.core.ordered.runtime.host import OrderedHost
 
 SURVEY_PAUSE_S: Final = 0.15, 0.35
 """It is random, so that surveys do not keep missing a periodic stall."""
+SLACK_TRIPS: Final = 8
 SURVEYS_MIN: Final = 12
 SURVEYS_KEPT: Final = 32
 WATCH_S: Final = 8.0
@@ -56,6 +57,8 @@ class LeaderLateness:
 
     Attributes:
         due_at: when to call `judge` next.
+        slack_s: `SLACK_TRIPS` round trips to the other owners; 0 unless this node is watching. If
+            all nodes are overloaded, surveys pause and a silent leader is awaited that much longer.
         is_prompt: whether the leader is known to answer about as soon as the other owners.
     """
 
@@ -69,7 +72,7 @@ class LeaderLateness:
         self._leader_s = self._replaced_s = 0.0
         """The highest delay of this leader, and that of the one before."""
         self._watch_until = self._compared_until = -inf
-        self.due_at, self.is_prompt = inf, False
+        self.due_at, self.slack_s, self.is_prompt = inf, 0.0, False
 
     def note_slow_batch(self, took_s: float = 0.0) -> None:
         """Begin or continue to watch."""
@@ -100,9 +103,10 @@ class LeaderLateness:
     def judge(self, leader: NodeId | None) -> Evidence | None:
         """Return the evidence if the leader should be replaced, or else send the next survey."""
         now = self._scheduler.now
-        self.due_at, self.is_prompt = now + self._host.rng.uniform(*SURVEY_PAUSE_S), False
+        pause_s = self._host.rng.uniform(*SURVEY_PAUSE_S) + self.slack_s
+        self.due_at, self.is_prompt = now + pause_s, False
         if now >= self._watch_until:
-            self.due_at, self._leader, self._leader_s = inf, None, 0.0
+            self.due_at, self._leader, self._leader_s, self.slack_s = inf, None, 0.0, 0.0
             return None
         if leader not in (None, self._leader):
             self._surveys.clear()
@@ -115,6 +119,7 @@ class LeaderLateness:
         relays = [each for each in owners if each in self._host.reachable and each != leader]
         usual_s = self._majority_delay_s(leader, owners)
         limit_s = late_after_s(usual_s)
+        self.slack_s = min(SLACK_TRIPS * usual_s, WATCH_S / 2) if usual_s < inf else 0.0
         late_at = [x.sent_at for x in self._surveys if self._delay_s(x, leader, DIRECT) > limit_s]
         delay_s = min(fmean(self._delays_s(leader, way)) for way in (DIRECT, *relays))
         if self._surveys:  # even if it is prompt: another node may replace it for being late
