@@ -68,7 +68,14 @@ def ordered_requests(redis):
 def requests_with_disks(cache, redis):
     yield "set, disks", partial(cache.set, "key:0", SMALL)
     use_database(redis, DATABASES[0])
+    while not is_leader_in_sync(cache):  # after a slow first sync, both other owners are instead
+        redis_set(redis)
     yield "ordered SET, disks", partial(redis_set, redis)
+
+
+def is_leader_in_sync(cache):
+    (log,) = cache.control("status", node="n1", local=1)["logs"]
+    return log["leader"] in log["in_sync"]
 
 
 def use_database(redis, database):

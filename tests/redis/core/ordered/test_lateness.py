@@ -31,7 +31,7 @@ def test_a_leader_is_compared_with_one_that_another_node_has_replaced(
             if watch.judge(leader):
                 return True
             for way, node, _, survey in sent:
-                scheduler.now = began + (leader_s if node == leader else 0.025)
+                scheduler.now = began + (leader_s if node == leader else 0.0125)
                 answer = SimpleNamespace(number=survey.number, abilities=(), long_work_ms=0)
                 watch.on_surveyed(node, answer, way)
             sent.clear()

@@ -35,6 +35,8 @@ SURVEYS_MIN: Final = 12
 SURVEYS_KEPT: Final = 32
 WATCH_S: Final = 8.0
 """How long surveys continue after a slow batch."""
+LEADER_WORK: Final = 2
+"""A leader has more work, so on equal machines it may answer this many times later."""
 LATE_FOR_S: Final = 3.0
 """The least time between the first and the last late answer. One stall is no reason to move."""
 LONG_WORK_MAX_S: Final = 0.1
@@ -118,7 +120,7 @@ class LeaderLateness:
         owners = self._host.owners(self._database).current
         relays = [each for each in owners if each in self._host.reachable and each != leader]
         usual_s = self._majority_delay_s(leader, owners)
-        limit_s = late_after_s(usual_s)
+        limit_s = late_after_s(LEADER_WORK * usual_s)
         self.slack_s = min(SLACK_TRIPS * usual_s, WATCH_S / 2) if usual_s < inf else 0.0
         late_at = [x.sent_at for x in self._surveys if self._delay_s(x, leader, DIRECT) > limit_s]
         delay_s = min(fmean(self._delays_s(leader, way)) for way in (DIRECT, *relays))
