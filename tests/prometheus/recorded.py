@@ -6,7 +6,7 @@ import subprocess
 import tempfile
 from collections import defaultdict
 
-from chaos._selftest.availability.monitoring import SCRAPE_S
+from chaos._selftest.finite_queue.monitoring import SCRAPE_S
 from tests.prometheus.files import ALERTS, RULES, metrics_in
 
 READ = {each.partition("{")[0] for rule in RULES for each in metrics_in(rule["expr"])}

@@ -15,7 +15,7 @@ import pytest
 import trio
 
 from actors.testing import virtual
-from chaos._selftest.availability.monitoring import NOTICED_S, SCRAPE_S, OutageMonitor
+from chaos._selftest.finite_queue.monitoring import NOTICED_S, SCRAPE_S, OutageMonitor
 from chaos._selftest.finite_queue.play import queue_scenario
 from chaos._selftest.finite_queue.sizes import draw_sizes
 from chaos._selftest.finite_queue.trial import QueueRole

@@ -6,7 +6,7 @@ from typing import Final
 
 import trio
 
-from chaos._selftest.availability.monitoring import NOTICED_S, SCRAPE_S, OutageMonitor
+from chaos._selftest.finite_queue.monitoring import NOTICED_S, SCRAPE_S, OutageMonitor
 from chaos._selftest.finite_queue.sizes import FULL
 from chaos._selftest.finite_queue.trial import QueueEpisode, QueueTrial
 from chaos.history.violation import NOTHING_SILENT, Violation

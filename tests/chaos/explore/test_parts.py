@@ -8,6 +8,7 @@ import pytest
 
 from chaos._selftest.explore.replay import make_world
 from chaos._selftest.explore.schedule import ScheduleError
+from cluster.core.log.replica import LogReplica
 
 PURGE = "age; compare 123; age; compare 123; purge 123"
 
@@ -61,7 +62,12 @@ def test_a_tombstone_is_purged_and_a_register_is_retired_first():
     world.finish()
 
 
-def test_a_restarted_owner_is_not_ready_until_it_has_a_copy():
+def test_a_restarted_owner_is_not_ready_until_it_has_a_copy(monkeypatch):
+    def slowly(replica, imaging=LogReplica.imaging):
+        yield from replica.scheduler.sleep(0.05)
+        return (yield from imaging(replica))
+
+    monkeypatch.setattr(LogReplica, "imaging", slowly)
     world = make_world("parts=ordered")
     world.play("transact n1 large; kill n2; transact n1 incr; wait 210; start n2; pull n2")
     assert world.nodes["n2"].recovery.rows.recovering

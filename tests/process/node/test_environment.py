@@ -143,9 +143,7 @@ async def test_a_local_cluster_that_is_interrupted_twice_leaves_nothing(options)
         said = b""
         while b"Ctrl-C stops it" not in said:
             said += await process.stdout.receive_some()
-        assert re.search(
-            rb"Python client: 127.*\nRedis clients, ordered port: rediss?://127", said
-        )
+        assert re.search(rb"Python client: 127.*\nRedis clients, ordered port: rediss?://127", said)
         assert re.search(rb"\nRedis clients, cache port .*: rediss?://127.*\nConsole", said)
         (status_command,) = [
             shlex.split(line) for line in said.decode().splitlines() if " status" in line
