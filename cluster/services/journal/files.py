@@ -153,7 +153,8 @@ class Directory:
 
     async def space(self) -> DiskSpace:
         """Measure the disk, which all series share."""
-        return await self._in_thread(self._space)
+        with needing_a_thread():  # unlike a write, this must not adopt a new directory at the path
+            return await trio.to_thread.run_sync(self._space, abandon_on_cancel=True)
 
     def _space(self) -> DiskSpace:
         own_bytes = sum(size for name, size in self._files() if SEGMENT_NAME.fullmatch(name))
@@ -165,6 +166,7 @@ class Directory:
 
     async def set_reserve(self, size_bytes: int) -> None:
         """Keep this much space from all other files. If that fails, none is kept."""
+        await self.check_in_place()
         await self._in_thread(partial(self._set_reserve, self._path / RESERVE, size_bytes))
 
     def _set_reserve(self, path: Path, size_bytes: int) -> None:

@@ -103,3 +103,16 @@ async def test_the_reserve_needs_no_preallocation_and_cannot_be_compressed(tmp_p
     await directory.set_reserve(1 << 16)
     directory.close()
     assert len(zlib.compress((tmp_path / "journal.reserve").read_bytes())) >= 1 << 16
+
+
+async def test_a_measurement_does_not_adopt_a_new_directory(tmp_path):
+    """A node that stops would otherwise save the deleted data there."""
+    path = tmp_path / "data"
+    directory = Directory(str(path))
+    path.rename(tmp_path / "removed")
+    path.mkdir()
+    await directory.space()
+    with pytest.raises(OSError, match="directory"):
+        await directory.set_reserve(100)
+    directory.close()
+    assert [*path.iterdir()] == []
