@@ -143,18 +143,17 @@ class Directory:
 
     async def last_numbers(self) -> dict[str, int]:
         """Return the highest number of each series, including quarantined segments."""
-        files = await self._in_thread(lambda: sorted(self._files()))
+        files = await self._access(lambda: sorted(self._files()))
         matches = filter(None, (SEGMENT_NAME.match(name) for name, _ in files))
         return {match["series"]: int(match["number"]) for match in matches}
 
     async def sizes(self) -> list[tuple[int, int]]:
         """Return the numbers of the segments, ascending, with their bytes."""
-        return await self._in_thread(self._sizes)
+        return await self._access(self._sizes)
 
     async def space(self) -> DiskSpace:
         """Measure the disk, which all series share."""
-        with needing_a_thread():  # unlike a write, this must not adopt a new directory at the path
-            return await trio.to_thread.run_sync(self._space, abandon_on_cancel=True)
+        return await self._in_thread(self._space)  # unlike a write, it adopts no new directory
 
     def _space(self) -> DiskSpace:
         own_bytes = sum(size for name, size in self._files() if SEGMENT_NAME.fullmatch(name))
@@ -167,7 +166,7 @@ class Directory:
     async def set_reserve(self, size_bytes: int) -> None:
         """Keep this much space from all other files. If that fails, none is kept."""
         await self.check_in_place()
-        await self._in_thread(partial(self._set_reserve, self._path / RESERVE, size_bytes))
+        await self._access(partial(self._set_reserve, self._path / RESERVE, size_bytes))
 
     def _set_reserve(self, path: Path, size_bytes: int) -> None:
         path.unlink(missing_ok=True)
@@ -182,8 +181,7 @@ class Directory:
 
     async def check_in_place(self) -> None:
         """Raise if the directory was deleted or replaced. Other methods would use a new one."""
-        with needing_a_thread():
-            await trio.to_thread.run_sync(self._lock.check_in_place, abandon_on_cancel=True)
+        await self._in_thread(self._lock.check_in_place)
 
     def _sizes(self) -> list[tuple[int, int]]:
         found = ((SEGMENT_NAME.fullmatch(name), size) for name, size in self._files())
@@ -198,14 +196,14 @@ class Directory:
 
     async def quarantined_bytes(self, ending: str | tuple[str, ...] = (OLD, DAMAGED)) -> int:
         """Return the size of the files with an ending, in all series."""
-        return await self._in_thread(
+        return await self._access(
             lambda: sum(n for name, n in self._files() if name.endswith(ending))
         )
 
     async def end_void(self, *, keeps: bool) -> None:
         """Delete the files that end with `VOID`, or keep them with the ending `OLD`."""
-        await self._in_thread(partial(self._end_void, keeps=keeps))
-        await self._in_thread(self._sync_names)
+        await self._access(partial(self._end_void, keeps=keeps))
+        await self._access(self._sync_names)
 
     def _end_void(self, *, keeps: bool) -> None:
         for path in [self._path / name for name, _ in self._files() if name.endswith(VOID)]:
@@ -216,15 +214,15 @@ class Directory:
 
     async def truncate(self, number: int, size: int) -> None:
         """Cut a segment off after this many bytes."""
-        await self._in_thread(partial(os.truncate, self._at(number), size))
+        await self._access(partial(os.truncate, self._at(number), size))
 
     async def read(self, number: int) -> Stored:
         """Open a segment, whose parts are read when they are looked at."""
-        return await self._in_thread(partial(PagedFile, Path(self._at(number))))
+        return await self._access(partial(PagedFile, Path(self._at(number))))
 
     async def create(self, number: int, content: bytes) -> None:
         """Begin a segment, and sync it with its name; one of this number is replaced."""
-        await self._in_thread(partial(self._create, Path(self._at(number)), content))
+        await self._access(partial(self._create, Path(self._at(number)), content))
 
     def _create(self, path: Path, content: bytes) -> None:
         path.touch(0o600)  # even on a full disk, the next start then sees that this one has run
@@ -257,7 +255,7 @@ class Directory:
 
     async def rewrite(self, number: int, start: int) -> None:
         """Write a segment again from an offset on, and sync it; from 0, its name too."""
-        await self._in_thread(partial(self._rewrite, Path(self._at(number)), start))
+        await self._access(partial(self._rewrite, Path(self._at(number)), start))
 
     def _rewrite(self, path: Path, start: int) -> None:
         with path.open("rb") as old:
@@ -274,19 +272,19 @@ class Directory:
 
     async def delete(self, number: int) -> None:
         """Delete a segment; returns once that is on the disk."""
-        await self._in_thread(partial(Path(self._at(number)).unlink, missing_ok=True))
-        await self._in_thread(self._sync_names)
+        await self._access(partial(Path(self._at(number)).unlink, missing_ok=True))
+        await self._access(self._sync_names)
 
     async def quarantine(self, number: int, why: str) -> None:
         """Rename a segment so that it ends with `.` and `why`, and is not read again."""
         path = Path(self._at(number))
         with contextlib.suppress(FileNotFoundError):  # it was deleted, or only the sync had failed
-            await self._in_thread(partial(path.rename, path.with_name(f"{path.name}.{why}")))
-        await self._in_thread(self._sync_names)
+            await self._access(partial(path.rename, path.with_name(f"{path.name}.{why}")))
+        await self._access(self._sync_names)
 
     async def delete_history(self) -> None:
         """Delete the files that end with `HISTORY`."""
-        await self._in_thread(self._delete_history)
+        await self._access(self._delete_history)
 
     def _delete_history(self) -> None:
         for name in [name for name, _ in self._files() if name.endswith(HISTORY)]:
@@ -296,6 +294,10 @@ class Directory:
         """Return the path of a segment, as a text: a `Path` costs more than a small write."""
         return f"{self._path}/{self._series}-{number:010}"
 
+    async def _access[T](self, work: Callable[[], T]) -> T:
+        """Run and time the work in a thread, after confirming the directory's lock."""
+        return await self._in_thread(partial(self._timed, work))
+
     async def _in_thread[T](self, work: Callable[[], T]) -> T:
         """Access the disk in a thread, which is abandoned if the caller is cancelled.
 
@@ -303,7 +305,7 @@ class Directory:
         no harm: the next segment records how much of this one counts.
         """
         with needing_a_thread():
-            return await trio.to_thread.run_sync(self._timed, work, abandon_on_cancel=True)
+            return await trio.to_thread.run_sync(work, abandon_on_cancel=True)
 
     def _timed[T](self, work: Callable[[], T]) -> T:
         began = time.perf_counter()  # not the environment's clock: this only measures a duration
