@@ -115,6 +115,7 @@ ARGUMENTS: Final[Mapping[str, tuple[Parameter, ...]]] = {
         Parameter("match_b64", "the pattern in base64", schema=BASE64),
         Parameter("claims", "include missing keys that a client is loading", "boolean"),
         Parameter("deleted", "only keys that have a tombstone", "boolean"),
+        _whole("until", "end the page soon after this partition", 0, NUMBER_MAX),
         Parameter("rescue", "for exports: unsaved records too; refused over HTTP", "boolean"),
     ),
     "key_counts": (

@@ -39,5 +39,9 @@ async def await_saved(
 
 def partitions_between(first: str, last: str | None, partitions: int) -> range:
     """Return the partitions that a scan covers from one valid cursor to the next, if any."""
-    start = int(first.partition(".")[0] or "0", base=16)
-    return range(start, int(last.partition(".")[0], base=16) + 1 if last else partitions)
+    return range(partition_in(first), partition_in(last) + 1 if last else partitions)
+
+
+def partition_in(cursor: str) -> int:
+    """Return the partition in which a scan continues from a valid cursor."""
+    return int(cursor.partition(".")[0] or "0", base=16)

@@ -27,7 +27,12 @@ from typing import Any, Final, TypeAlias
 
 import attrs
 
-from cluster.client.control.answers import bytes_of, partitions_of, replicas_per_key
+from cluster.client.control.answers import (
+    ask_any_release,
+    bytes_of,
+    partitions_of,
+    replicas_per_key,
+)
 from cluster.core.globs import ALL_KEYS
 from cluster.core.key_limits import LISTED_KEYS_MAX, LONG_PAGE_KEYS_MAX
 from cluster.core.storage.record import has_value, is_client_lease
@@ -210,8 +215,11 @@ class KeyListing:
         """Return an owner's deleted keys from a cursor up to at least `end`."""
         ask = partial(self._control, "keys", node=owner, deleted=True, **self._wanted)
         keys = list[bytes]()
+        prefix_index, partition, _ = end
+        bound = {} if prefix_index else {"until": partition}
         while place_of(cursor) < end:
-            answer = await ask(cursor=cursor, limit=LISTED_KEYS_MAX)
+            page = partial(ask, cursor=cursor, limit=LISTED_KEYS_MAX)
+            answer = await ask_any_release(page, **bound)
             keys += _counting_keys(self._ring, answer)
             cursor = answer["cursor"]
         return keys

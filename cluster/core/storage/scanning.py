@@ -2,6 +2,8 @@
 
 from collections.abc import Iterable
 from heapq import nlargest
+from itertools import compress
+from operator import itemgetter
 from typing import Final
 
 import attrs
@@ -15,9 +17,8 @@ from cluster.core.storage.record import (
     EXPIRY_BYTES,
     FLAGS_AT,
     HEADER_BYTES,
-    has_value,
+    TOMBSTONE,
     is_client_lease,
-    is_tombstone,
     is_visible,
 )
 from cluster.core.storage.table import RecordTable
@@ -104,10 +105,10 @@ def scan(
         if after or part:
             keys = [key for key in keys if key > after and part in key]
             after = _BEFORE_ALL_KEYS  # the cursor applies only to the first partition
+        held = records.values() if len(keys) == len(records) else map(records.__getitem__, keys)
         if only_deleted:
-            keys = [key for key in keys if is_tombstone(records[key])]
+            keys = [*compress(keys, map(TOMBSTONE.__le__, map(itemgetter(FLAGS_AT), held)))]
         elif wall_ms is not None:
-            held = records.values() if len(keys) == len(records) else map(records.__getitem__, keys)
             keys = (_deletable if with_claims else visible_keys)(keys, held, wall_ms)
         looked += len(records) + 2 * len(keys)
         keys.sort()
@@ -141,9 +142,9 @@ def _deletable(keys: list[bytes], records: Iterable[bytes], wall_ms: int) -> lis
     return [
         key
         for key, record in zip(keys, records, strict=True)
-        if (record[FLAGS_AT] < EXPIRES or record[expiry] > wall)
-        and not (is_tombstone(record) or is_client_lease(key, record))
-        and (has_value(record) or not is_ballot(record) or is_claim(record, wall_ms))
+        if ((flags := record[FLAGS_AT]) < EXPIRES or (flags < TOMBSTONE and record[expiry] > wall))
+        and (flags & ENCODING_MASK or not is_ballot(record) or is_claim(record, wall_ms))
+        and not is_client_lease(key, record)
     ]
 
 

@@ -27,7 +27,7 @@ nothing about owners or quorums. It reports every change to its digests (`merkle
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from functools import partial
-from itertools import chain
+from itertools import chain, repeat
 from types import MappingProxyType
 from typing import Any, Final
 
@@ -624,9 +624,14 @@ class RecordTable:
         """Whether a key has certainly not been removed since `bookmark` returned this mark."""
         return self._bookmarks.get(key, self.removals[hash_of(key) >> self._shift]) <= mark
 
-    def states_of(self, keys: Sequence[bytes]) -> tuple[list[bytes], list[tuple[bytes, Stamp]]]:
+    def states_of(
+        self, keys: Sequence[bytes], partition: int | None = None
+    ) -> tuple[list[bytes], list[tuple[bytes, Stamp]]]:
         """Return the state that the journal saves for these keys; see `unsaved.Saved`."""
-        records = [record or b"" for record in self.peek_many(keys)]
+        if partition is None:
+            records = [record or b"" for record in self.peek_many(keys)]
+        else:
+            records = [*map(self._partitions[partition].get, keys, repeat(b""))]
         if not self.retired_registers.count:
             return records, []
         ballots = ((key, self.retired_registers.of(key)) for key in keys)

@@ -60,10 +60,12 @@ class Portion:
 class Saved(Protocol):
     """The part of a table's interface that the journal needs."""
 
-    def states_of(self, keys: Sequence[bytes]) -> tuple[list[bytes], list[tuple[bytes, Stamp]]]:
+    def states_of(
+        self, keys: Sequence[bytes], partition: int | None = None
+    ) -> tuple[list[bytes], list[tuple[bytes, Stamp]]]:
         """Return the keys' records, and the key and ballot of each retired register among them.
 
-        A key without a record gets b"".
+        A key without a record gets b"". If all keys are in one `partition`, passing it is faster.
         """
 
     def keys_in(self, partition: int) -> list[bytes]:
@@ -235,9 +237,9 @@ def _parts(keys: Sequence[bytes]) -> Iterator[Sequence[bytes]]:
 
 def _filled(parts: Iterable[Sequence[bytes]], table: Saved, first: Portion) -> Iterator[Portion]:
     """Yield portions with the states of these keys, starting by filling `first`."""
-    portion = first
+    portion, partition = first, first.dropped[0] if first.dropped else None
     for keys in filter(None, parts):
-        records, retired = table.states_of(keys)
+        records, retired = table.states_of(keys, partition)
         retired_ballots = dict(retired)
         start = 0
         for count in _sizes(keys, records):

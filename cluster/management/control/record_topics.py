@@ -40,7 +40,7 @@ from cluster.services.messages.replicator import (
     ScanKeys,
 )
 from cluster.services.node_context import NodeContext
-from cluster.services.saved_listings import await_saved, partitions_between
+from cluster.services.saved_listings import await_saved, partition_in, partitions_between
 
 KEYS_LIMIT_DEFAULT: Final = 100
 LONG_PAGE_BYTES_MAX: Final = 1 << 20
@@ -147,6 +147,7 @@ class RecordTopics:
         if not prefixes and given.flag("claims"):  # an empty list would pass for a finished clear
             raise Forbidden("cannot clear the prefix: it is outside this identity's key_prefixes")
         prefix_index, cursor = parse_cursor(given, len(prefixes))
+        until = given.whole("until", default=self._partitions, low=0, high=NUMBER_MAX)
         first_cursor, kinds = cursor, (given.flag("claims"), given.flag("deleted"))
         keys = list[bytes]()
         pages = list[RecordPage]()
@@ -167,7 +168,8 @@ class RecordTopics:
             if not cursor and prefix_index + 1 < len(prefixes):
                 prefix_index += 1
                 cursor = FIRST_CURSOR
-            if not cursor or len(keys) >= limit or trio.current_time() >= deadline:
+            is_full = not cursor or len(keys) >= limit or partition_in(cursor) > until
+            if is_full or trio.current_time() >= deadline:
                 break
         if len(keys) > LISTED_KEYS_MAX and sum(map(len, keys)) > LONG_PAGE_BYTES_MAX:
             raise InvalidValue(f"keys: with keys this long, limit must be 1 to {LISTED_KEYS_MAX}")

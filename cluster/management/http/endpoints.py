@@ -227,7 +227,7 @@ ENDPOINTS: Final = (
         "/v1/cache",
         "Lists a page of keys, and any nodes that did not respond.",
         parameters=tuple(
-            each for each in LISTING if each.name not in {"claims", "deleted", "rescue"}
+            each for each in LISTING if each.name not in {"claims", "deleted", "until", "rescue"}
         ),
         failures=(400, 503),
     ),

@@ -44,7 +44,7 @@ from cluster.redis.port.records.local_requests import LocalCall
 from cluster.redis.port.records.store import RecordStore
 from cluster.services.inboxes import ToReplicator
 from cluster.services.messages.replicator import AwaitSaved, RecordPage, ScanKeys
-from cluster.services.saved_listings import await_saved, partitions_between
+from cluster.services.saved_listings import await_saved, partition_in, partitions_between
 
 DATABASES: Final = 16
 PAGE_KEYS_MIN: Final = 100
@@ -108,6 +108,8 @@ class StoredKeys:
         self._store = store
         self._partitions: Final = partitions
         self._poll: Final = OwnerPoll(first=node_id)
+        self._poll_all: Final = OwnerPoll()
+        """For deleting, where an owner that is not asked would cost a search for tombstones."""
 
     async def _page(
         self, prefix: bytes, chosen: Chosen, start: int, count: int, *, is_exact: bool = True
@@ -121,7 +123,8 @@ class StoredKeys:
         if not 0 <= start < self._partitions:
             return ScanResult([], 0)
         read = None if is_exact or prefix.startswith(PREFIX) else self._store.look_at
-        listing = KeyListing(self._ask, self._poll, prefix, read_for_clear=read)
+        poll = self._poll_all if read else self._poll
+        listing = KeyListing(self._ask, poll, prefix, read_for_clear=read)
         pages = [await listing.page(f"{start:x}.", max(count, PAGE_KEYS_MIN))]
         while (cursor := pages[-1].after) and (
             pages[-1].partition == start or len(pages) < count // LONG_PAGE_KEYS_MAX
@@ -158,6 +161,8 @@ class StoredKeys:
             pages.append(await self._scan_own(ScanKeys(cursor, room, prefix, b"", *kinds)))
             keys += pages[-1].keys
             cursor = pages[-1].cursor
+            if partition_in(cursor) > arguments.get("until", self._partitions):
+                break
         covered = partitions_between(arguments["cursor"], cursor, self._partitions)
         listed = AwaitSaved((prefix,), covered)
         await await_saved(self._scan_own, pages, listed, self._store.timeout_s)

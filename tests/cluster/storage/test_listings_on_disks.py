@@ -1,5 +1,6 @@
 """Listings and clears reveal no change that a power cut could undo, and outlive one bad disk."""
 
+from collections import Counter
 from itertools import count
 
 import pytest
@@ -9,8 +10,11 @@ from actors.testing import virtual
 from chaos.clients.redis.link import ErrorReply
 from cluster.client.control.key_listing import KeyListing
 from cluster.client.methods.fixed_lease import FixedLease
+from cluster.core.storage import scanning
 from cluster.core.storage.record import has_value
 from cluster.errors import ClusterError, Unavailable
+from cluster.services.replicator import record_queries
+from cluster.services.saved_listings import partitions_between
 from tests.cluster.kit.memory_cluster import QUIET, memory_cluster
 from tests.cluster.storage.test_durable_default import FAULTS, cut_power
 
@@ -180,3 +184,29 @@ async def test_a_clear_leaves_a_lock_that_is_taken_again_meanwhile(by_redis, end
         await (redis(cluster, "FLUSHDB") if by_redis else cache.clear(""))
         assert taken == [True]
         assert await listed(cache, "") == {"job"}
+
+
+@pytest.mark.parametrize("down", [[], ["n3"]])
+@virtual(horizon_s=100)
+async def test_a_flush_searches_for_tombstones_only_within_its_pages(down, monkeypatch):
+    searched = Counter()
+
+    def scan(table, cursor, *arguments, only_deleted=False, **options):
+        page = scanning.scan(table, cursor, *arguments, only_deleted=only_deleted, **options)
+        if only_deleted:
+            searched.update(partitions_between(cursor, page.cursor, table.partitions))
+        return page
+
+    monkeypatch.setattr(record_queries, "scan", scan)
+    monkeypatch.setattr(scanning, "SCAN_LOOKED_MAX", 400)
+    async with memory_cluster(3, **OPTIONS) as cluster, cluster.only("n1") as cache:
+        await cache.set_many(dict.fromkeys(map(str, range(8000)), 1))
+        for node in down:
+            cluster.kill(node)
+        await trio.sleep(10)
+        await redis(cluster, "FLUSHDB")
+        assert await listed(cache, "") == set()
+    if down:  # each of two owners searches a partition about once
+        assert 2 <= searched.total() / len(searched) < 2.5
+    else:
+        assert not searched

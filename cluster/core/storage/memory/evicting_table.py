@@ -112,9 +112,13 @@ class EvictingTable(RecordTable):
             del lost[at]
         return sorted([*lost.items(), *((rest[at], winner) for at, winner in beaten)])
 
-    def states_of(self, keys: Sequence[bytes]) -> tuple[list[bytes], list[tuple[bytes, bytes]]]:
+    def states_of(
+        self, keys: Sequence[bytes], partition: int | None = None
+    ) -> tuple[list[bytes], list[tuple[bytes, bytes]]]:
         """Return key states for the journal, using the watermark's marker for an evicted key."""
-        records, retired = super().states_of(keys)
+        records, retired = super().states_of(keys, partition)
+        if all(records):
+            return records, retired
         marker = self.watermarks.marker
         pairs = zip(keys, records, strict=True)
         return [record or marker(key) for key, record in pairs], retired
