@@ -194,7 +194,11 @@ async def test_redis_commands_pass_the_port_and_the_leader(traces):
     handlers = [
         {each for way in traces.ways(chain).values() for each in way} for chain in chains.values()
     ]
-    assert all("link Outgoing" in each for each in handlers)
-    assert {"replicator ClientBatch", "resp Replies"} <= handlers[-1]
-    forwarded = {"ordered FromPort", "(reader) OrderedPart", "ordered OrderedHeard"}
+    assert {"replicator ClientBatch", "link Outgoing", "resp Replies"} <= handlers[-1]
+    forwarded = {
+        "ordered FromPort",
+        "link OrderedPart",
+        "(reader) OrderedPart",
+        "ordered OrderedHeard",
+    }
     assert all({*forwarded, "resp TransactionsEnded"} <= each for each in handlers[:2])

@@ -2,6 +2,7 @@
 
 import socket
 from contextlib import asynccontextmanager
+from copy import deepcopy
 from fnmatch import fnmatch
 from functools import cache, partial
 from types import MethodType, MethodWrapperType, SimpleNamespace
@@ -14,6 +15,7 @@ from actors.testing import virtual
 from chaos.simulated import cluster as simulated
 from cluster.assembly.node import Node
 from cluster.assembly.wiring import Wiring
+from cluster.redis.port import ordered
 from tests.cluster.kit.reach import Mail, shared
 from tests.redis.port.ports import ports, say
 
@@ -62,6 +64,7 @@ ALLOWED_TO_KEEP = {
     "Outgoing.header": "one header serves many frames",
     "SendRing.header": "one header serves many frames",
     "Outgoing.messages[]": "a link only encodes them, and their sender may have to resend them",
+    "FromPort.messages[]": "`ordered` only reads a call that is no pop, and the port awaits it",
     "Replies.replies[]": "the reply cache keeps them for retries",
     "_Answered.message.body": "a session only encodes the answer to a control topic",
 }
@@ -121,6 +124,31 @@ async def test_no_two_actors_reach_the_same_mutable_object(monkeypatch):
         assert mail.callbacks <= ALLOWED_CALLBACKS
         kept = mail.kept_by_senders(node)
         assert not {way for way in kept if not way.startswith(tuple(ALLOWED_TO_KEEP))}
+
+
+@pytest.mark.slow
+@virtual()
+async def test_a_call_that_the_port_does_not_copy_stays_unchanged(monkeypatch):
+    sent, message_for = [], ordered._message_for
+
+    def recorded(calls, chain):
+        message = message_for(calls, chain)
+        if message is calls[0].request:
+            sent.append((message, deepcopy(message)))
+        return message
+
+    monkeypatch.setattr(ordered, "_message_for", recorded)
+    lines = ["set a 1 ex 9", "get a", "watch a", "eval return(1) 0", "xadd s * f v", "lpush a 1"]
+    async with ports(data_dir="disk") as (cluster, connect):
+        for name in cluster.names:
+            link = await connect(name)
+            await say(link, "select 16")
+            for line in lines:
+                await say(link, line)
+            await say(link, "multi", "incr a", "exec")
+            await say(link, "sadd b 1", "spop b")
+    assert len(sent) > 3 * len(lines)
+    assert all(message == copy for message, copy in sent)
 
 
 @pytest.mark.slow

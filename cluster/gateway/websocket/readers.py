@@ -97,6 +97,7 @@ from cluster.services.messages.ring_keeper import RingAsked, RingHeard, VoteHear
 from cluster.services.node_context import NodeContext
 from cluster.services.peers.traffic import Traffic
 from cluster.services.subscriptions import FollowedPeers, FollowedRing
+from cluster.wire import lone_parts
 from cluster.wire.client_messages import Frame, FrameHeader, RingRequest, RingState
 from cluster.wire.codec import Codec
 from cluster.wire.control import ControlRequest
@@ -647,13 +648,30 @@ class PeerReader:
             ConnectionLost: the connection has ended.
             ProtocolError: the peer sent a message that only clients may send.
         """
+        connection = self._connection
         try:
             while True:
-                await self._take_turn(await self._connection.receive())
+                first = await connection.receive()
+                data = connection.take_arrived() if self._pass_lone_part(first) else first
+                if data is not None:
+                    await self._take_turn(data)
         except ProtocolError:
             self._traffic.protocol_errors.value += 1
             await self._submit_batch()  # frames before the malformed one are still processed
             raise
+
+    def _pass_lone_part(self, data: bytes) -> bool:
+        """Forward a small frame of one `OrderedPart`, which needs no batch; False for others."""
+        size_bytes = len(data)
+        if size_bytes >= SLICED_FRAME_BYTES_MIN or (part := lone_parts.part_in(data)) is None:
+            return False
+        self._traffic.frames_in.value += 1
+        self._traffic.bytes_in.value += size_bytes
+        self._peer_bytes.value += size_bytes
+        if hops := self._trace.hops:
+            read_from_peer(hops, self._sender, [part], 0.0)
+        self._context.node.refs.ordered.hand_over(OrderedHeard(self._sender, part))
+        return True
 
     async def _take_turn(self, first: bytes) -> None:
         """Forward a frame and those already received after it."""

@@ -296,6 +296,17 @@ class CommandLog:
                     same = (key for _, key in pairs)
                     log.add(event, same, by=by, outcome=OK, version=stamp, effect=KeyEffect.FLUSHED)
 
+    def may_end_lone(self, call: RunningCall, words: Words) -> bool:
+        """Whether `end_lone` suffices for a call in an ordered database; if so, call it next.
+
+        It does not for a slow call, whose client may have given up, or one that is to be sampled.
+        """
+        is_slow = self.now() - call.started >= SLOW_S  # type: ignore[operator]  # it has begun
+        if is_slow or self._until_noted == 1 or words[0] not in self._spelled:
+            return False
+        self._until_noted -= 1
+        return True
+
     def end_lone(self, call: RunningCall, commands: Sequence[Words], steps: list[Step]) -> None:
         """Do `add` and `end` for commands of one name, more cheaply."""
         now = call.ended = call.replied_at

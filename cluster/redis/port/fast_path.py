@@ -405,6 +405,11 @@ class LoneCommands:
         parsed, ordered = served.parsed, served.ordered
         if self._served.get(served.stream) is not served or parsed is None or ordered is None:
             return  # its task was cancelled
+        answer = ordered.plain_answer(call)
+        if answer and self._log.may_end_lone(served.call, parsed.commands[0]):
+            self._activity.commands += 1
+            self._send(served, call, answer)
+            return
         if not (answers := ordered.end_lone(call, is_followed=served.pipeline.has_more())):
             self._give_back(served, Leftover(parsed, executed=call))
             return
@@ -460,7 +465,7 @@ class LoneCommands:
             data = _STORED * len(commands)
         self._send(served, call, data)
 
-    def _send(self, served: _Served, call: LocalCall | None, data: bytes) -> None:
+    def _send(self, served: _Served, call: LocalCall | OrderedCall | None, data: bytes) -> None:
         """Send answers and log their call; then poll the connection again, or give it back."""
         stream, parsed, served.parsed = served.stream, served.parsed, None
         assert parsed is not None, "its commands were under way"

@@ -1,15 +1,19 @@
 """Messages to a peer link, and the link's notifications about its connection."""
 
 from collections.abc import Sequence
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
 import attrs
 
 from actors import Ref, Request
+from cluster.core.messages.ordered import OrderedPart
 from cluster.core.ring.cluster_ids import ClusterIds, Introduction
 from cluster.net.dial_causes import DialCause
 from cluster.wire.client_messages import FrameHeader
 from cluster.wire.messages import ToPeer
+
+NO_HEADER: Final = FrameHeader(0, 0, 0)
+"""For messages that need neither a clock reading nor a ring."""
 
 
 @attrs.define  # not frozen: one is created per frame, and frozen ones cost three times as much
@@ -32,7 +36,7 @@ class LinkUp:
     """The link to an address is connected, and the remote node has identified itself."""
 
     address: str
-    link: Ref[Outgoing]
+    link: Ref[Outgoing | OrderedPart]
     node_id: str
     boot: int
     cluster_ids: ClusterIds = ()
@@ -89,4 +93,4 @@ class CheckConnection:
     """Tells a link to reconnect if its connection is dead; see `peers.liveness`."""
 
 
-ToLink: TypeAlias = Outgoing | DialNow | CheckConnection
+ToLink: TypeAlias = Outgoing | OrderedPart | DialNow | CheckConnection

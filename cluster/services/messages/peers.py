@@ -22,7 +22,7 @@ class PeerUp:
 
     node_id: str
     boot: int
-    link: Ref[Outgoing]
+    link: Ref[Outgoing | OrderedPart]
 
 
 @attrs.frozen

@@ -3,7 +3,8 @@
 Its mailbox is the outbox: every drained batch leaves in as few frames as its bytes allow. The
 link's task sends them by `Connection.send`, which is trio-websocket on the real network. Only a
 frame of requests or answers is written at once, if the connection is idle. Messages between members
-overtake data in the next frame.
+overtake data in the next frame. A lone `OrderedPart` is not gathered with later messages, since its
+log has batched the commands already.
 
 The connection carries only frames of this node; a reader waits on it only to notice its end. While
 there is no connection, messages are dropped and counted: their senders resend them, or give up at
@@ -52,6 +53,7 @@ from cluster.services.asking import ask
 from cluster.services.decisions import StoryEntry
 from cluster.services.inboxes import ToPeers
 from cluster.services.messages.link import (
+    NO_HEADER,
     CheckConnection,
     DialNow,
     GetIntroduction,
@@ -69,6 +71,7 @@ from cluster.services.peers.outbox import Outbox
 from cluster.services.peers.traffic import Traffic
 from cluster.services.timer import AT_ONCE_S, Timer
 from cluster.services.vocabulary import Decision
+from cluster.wire import lone_parts
 from cluster.wire.codec import Codec
 from cluster.wire.credentials import Credential
 from cluster.wire.handshake import Hello, Welcome
@@ -157,6 +160,8 @@ def _are_requests_or_answers(messages: Sequence[ToPeer]) -> bool:
 
 def weigh(message: object) -> int:
     """Return how many bytes a message holds while it waits for its link; small ones count as 0."""
+    if type(message) is OrderedPart:
+        return len(message.data)
     if not isinstance(message, Outgoing):
         return 0
     total = 0
@@ -207,6 +212,7 @@ class Link(Behaviour[LinkMessage]):
         self._address: Final = address
         self._peers: Final = peers
         self._options: Final = options
+        self._is_msgpack: Final = options.codec.name == "msgpack"
         self._connection: Connection | None = None
         self._backoffs: Final[dict[float, RetryDelays]] = {}
         """The delays since the last connection, by the longest pause for their kind of failure."""
@@ -233,6 +239,14 @@ class Link(Behaviour[LinkMessage]):
     def receive(self, ctx: _Context, message: LinkMessage) -> None:
         """Encode messages that are to be sent, or follow the connection."""
         match message:
+            case OrderedPart():
+                connection = self._connection
+                if not (
+                    connection is not None
+                    and self._is_msgpack
+                    and self._outbox.write_alone(connection, lone_parts.frame_of(message))
+                ):
+                    self.receive(ctx, Outgoing(NO_HEADER, [message]))
             case Outgoing():
                 if self._connection is None:
                     self._options.traffic.dropped.value += len(message.messages)

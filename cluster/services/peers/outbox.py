@@ -167,6 +167,16 @@ class Outbox:
         self._urgent, self._parts, self._has_data = [], [], False
         return not connection.has_unsent
 
+    def write_alone(self, connection: Connection, frame: bytes) -> bool:
+        """Send the frame of one message, unless it would overtake another or have to wait."""
+        if self._parts or self._urgent or self._earlier:
+            return False
+        size_bytes = len(frame)
+        if size_bytes > self._codec.message_bytes_max or not connection.send_now(frame):
+            return False
+        self._count(1, size_bytes, heartbeat=False)
+        return True
+
     async def write_slice(self, connection: Connection) -> None:
         """Send as many messages as fit a slice, urgent ones first; the rest waits.
 

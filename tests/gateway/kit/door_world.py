@@ -59,6 +59,7 @@ class World:
         clock = trio.lowlevel.current_clock()
         self.network = MemoryNetwork(clock, random.Random(1), latency_s=(0.001, 0.001))
         self.replicator, self.peers, self.ring_keeper, self.link = (Probe() for _ in range(4))
+        self.ordered = Probe()
         self.log = []
         self.stuck = None
         self.bound = []
@@ -83,6 +84,7 @@ class World:
             self.ring_keeper.spec("ring_keeper"),
             self.peers.spec("peers"),
             self.link.spec("link"),
+            self.ordered.spec("ordered"),
             self.replicator.spec("replicator", narrow),
             ChildSpec("front_door", lambda: FrontDoor(context, options(gate=self.gate))),
         )

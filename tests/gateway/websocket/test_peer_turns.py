@@ -4,8 +4,10 @@ import pytest
 import trio
 
 from actors.testing import virtual
+from cluster.core.messages.ordered import OrderedPart
 from cluster.errors import ConnectionLost
 from cluster.gateway.websocket import readers
+from cluster.services.messages.peers import OrderedHeard
 from cluster.services.messages.replicator import PeerBatch
 from cluster.wire.client_messages import FrameHeader, RingRequest
 from tests.gateway.kit.door_world import CODEC, NOBODY, front_door, peer, replica_write
@@ -43,6 +45,19 @@ async def test_a_message_for_another_actor_begins_a_new_batch():
         caller.arrive(RingRequest(), replica_write(1))
         caller.arrive(replica_write(2))
         assert await rounds_by_batch(world) == [[0], [1, 2]]
+
+
+@pytest.mark.parametrize("header", [FrameHeader(0, 0, 0), FrameHeader(5, 1, 1)])
+@virtual()
+async def test_lone_parts_keep_their_order_and_are_counted_like_other_frames(header):
+    parts = [OrderedPart(16, number, 0, 1, b"part") for number in range(2)]
+    async with front_door() as world, peer(world) as caller:
+        for number, part in enumerate(parts):
+            caller.arrive(part, header=header)
+            caller.arrive(replica_write(number))
+        assert await rounds_by_batch(world) == [[0], [1]]
+        assert [each.part for each in world.told(world.ordered, OrderedHeard)] == parts
+        assert world.counter("frames", "peer", "in") == 4
 
 
 @pytest.mark.parametrize("limit", ["PEER_TURN_FRAMES", "PEER_TURN_BYTES"])

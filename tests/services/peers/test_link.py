@@ -163,6 +163,58 @@ async def test_only_requests_and_answers_skip_the_task_of_the_link(monkeypatch, 
         assert [each.round_id for each in arrived[len(messages) :]] == [2, 3]
 
 
+def part(number, size=100):
+    return OrderedPart(16, number, 0, 1, bytes(size))
+
+
+@virtual()
+async def test_lone_parts_leave_at_once_and_are_counted():
+    async with linked() as (world, _):
+        await trio.sleep(0.1)
+        for number in (1, 2):
+            world.link.hand_over(part(number))
+            assert world.traffic.frames_out.value == number
+        await trio.sleep(0.1)
+        assert [frame.messages for frame in world.frames] == [[part(1)], [part(2)]]
+        assert world.traffic.bytes_out.value > 2 * weigh(part(1)) == 200
+
+
+@pytest.mark.parametrize("urgent", [False, True])
+@pytest.mark.parametrize("way", ["tell", "hand_over"])
+@virtual()
+async def test_a_lone_part_overtakes_no_message(way, urgent):
+    async with linked() as (world, _):
+        await trio.sleep(0.1)
+        send = getattr(world.link, way)
+        send(Outgoing(FrameHeader(clock=1, epoch=1, digest=2), [RingRequest()], urgent))
+        send(part(1))
+        await trio.sleep(0.1)
+        arrived = [each for frame in world.frames for each in frame.messages]
+        assert arrived == [RingRequest(), part(1)]
+
+
+@virtual()
+async def test_a_lone_part_waits_for_room_in_the_connection(monkeypatch):
+    async with linked() as (world, _):
+        await trio.sleep(0.1)
+        monkeypatch.setattr(MemoryConnection, "send_now", lambda *_: False)
+        world.link.hand_over(part(1))
+        monkeypatch.undo()
+        world.link.hand_over(part(2))
+        await trio.sleep(0.1)
+        assert [each for frame in world.frames for each in frame.messages] == [part(1), part(2)]
+
+
+@pytest.mark.parametrize(("listening", "size"), [(False, 100), (True, LIMITS.frame_bytes_max)])
+@virtual()
+async def test_a_lone_part_without_a_connection_or_over_the_limit_is_dropped(listening, size):
+    async with linked(listening=listening) as (world, _):
+        await trio.sleep(0.1)
+        world.link.hand_over(part(1, size))
+        await trio.sleep(0.1)
+        assert (world.traffic.dropped.value, world.frames) == (1, [])
+
+
 @virtual()
 async def test_queued_messages_are_sent_in_one_frame_with_urgent_ones_first():
     async with linked() as (world, _):
