@@ -25,7 +25,7 @@ from cluster.core.messages.operations import (
     client_of,
 )
 from cluster.core.messages.paxos import RegisterReply, RegisterRequest
-from cluster.management.fault_marks import messages_in
+from cluster.wire.dissect import messages_in
 
 FLOWS_MAX: Final = 6_000
 FAILED_MAX: Final = 200

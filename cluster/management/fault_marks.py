@@ -1,29 +1,12 @@
 """Writes into a trace which messages a fault has hit; see `docs/reference/traces.md`."""
 
-from typing import Any, Final
-
 from actors.tracing import Kind, TraceLog
 from cluster.core.messages.operations import chain_of
 from cluster.core.messages.ordered import OrderedPart
-from cluster.errors import ProtocolError
 from cluster.net.simulation.fault_rules import FrameHit
 from cluster.redis.core.ordered.chunking import batch_of
-from cluster.wire.codec import Codec, codec_of
-from cluster.wire.formats.frame_compression import decompressed
-from cluster.wire.formats.limits import FrameLimits
+from cluster.wire.dissect import messages_in
 from cluster.wire.handshake import ROLE_CLIENT, Hello
-
-_LIMITS: Final = FrameLimits(frame_bytes_max=256 << 20)
-_CODECS: Final = {"msgpack": Codec("msgpack", _LIMITS), "json": Codec("json", _LIMITS)}
-
-
-def messages_in(frame: bytes) -> list[Any]:
-    """Decode a frame for an observer; empty if it is damaged, or of another protocol."""
-    try:
-        frame = decompressed(frame)
-        return _CODECS[codec_of(frame)].decode(frame, 0.0).messages  # any time will do
-    except ProtocolError:
-        return []
 
 
 def mark(trace: TraceLog, hit: FrameHit) -> None:

@@ -13,7 +13,10 @@ from typing import Any, Final
 import attrs
 import msgpack
 
+from cluster.errors import ProtocolError
+from cluster.wire.codec import Codec, codec_of
 from cluster.wire.formats.frame_compression import decompressed
+from cluster.wire.formats.limits import FrameLimits
 from cluster.wire.messages import MESSAGE_TYPES
 
 _HEADER_FIELDS: Final = 4
@@ -21,6 +24,8 @@ _FIELDS: Final = _HEADER_FIELDS + 1
 _FIELDS_WITH_TRAILER: Final = _FIELDS + 1
 _MSGPACK_FIRST: Final = frozenset((*range(0x90, 0xA0), 0xDC, 0xDD))
 _JSON_FIRST: Final = b"["
+_LIMITS: Final = FrameLimits(frame_bytes_max=256 << 20)
+_CODECS: Final = {"msgpack": Codec("msgpack", _LIMITS), "json": Codec("json", _LIMITS)}
 
 
 @attrs.frozen
@@ -39,6 +44,15 @@ class Dissection:
     def frame_of(self, numbers: Sequence[int]) -> bytes:
         """Assemble a frame with the same header and trailer, and the messages at these indices."""
         return self._assemble([self.parts[number] for number in numbers])
+
+
+def messages_in(frame: bytes) -> list[Any]:
+    """Decode a frame for an observer; empty if it is damaged, or of another protocol."""
+    try:
+        frame = decompressed(frame)
+        return _CODECS[codec_of(frame)].decode(frame, 0.0).messages  # any time will do
+    except ProtocolError:
+        return []
 
 
 def message_names(frame: bytes) -> tuple[str, ...]:

@@ -15,7 +15,7 @@ from typing import Final, Literal, NamedTuple, TypeAlias, get_args
 
 import attrs
 
-from cluster.wire.messages import MESSAGE_TYPES
+from cluster.net.simulation.message_names import MESSAGE_NAMES
 
 Hosts: TypeAlias = str | Collection[str]
 """One or more host names."""
@@ -41,8 +41,6 @@ RULES_MAX: Final = 1000
 
 DELAY_S_MAX: Final = 3600.0
 """The maximum delay and reorder window of a rule."""
-
-_MESSAGE_NAMES: Final = frozenset(each.__name__ for each in MESSAGE_TYPES.values())
 
 
 @attrs.define(eq=False)
@@ -153,8 +151,8 @@ class FaultRule:
         if self.message is not None:
             if self.kind not in KINDS_BY_MESSAGE:
                 raise ValueError(f"{self.kind} applies to whole frames, not to one message type")
-            if self.message not in _MESSAGE_NAMES:
-                known = ", ".join(sorted(_MESSAGE_NAMES))
+            if self.message not in MESSAGE_NAMES:
+                known = ", ".join(sorted(MESSAGE_NAMES))
                 raise ValueError(f"no message type {self.message!r:.80}; known: {known}")
 
     def concerns(self, source: Host, target: Host) -> bool:

@@ -3,7 +3,8 @@
 A line is one direction between two hosts. `FrameDelivery` schedules arrivals on a timer heap, so
 sending is a plain call and needs no task per frame. Like TCP, it keeps each connection's frames in
 order, unless a fault reorders them. It holds frames at a clog or a slow link, and drops them at a
-cut, even if they were sent before it began. Both simulated and real nodes use it.
+cut, even if they were sent before it began. A delayed frame waits at its sender, at most until the
+rule ends. Both simulated and real nodes use it.
 
 The `Owner` is notified of every frame: first with `booked`, and then, immediately or later, with
 `deliver` or `lose`.
@@ -20,7 +21,7 @@ import attrs
 
 from cluster.core.progress import PROGRESS_BYTES, PROGRESS_S
 from cluster.net.simulation.fault_rules import CLEAR, FaultRule, FaultTable, FrameHit, Host, Path
-from cluster.net.simulation.frame_faults import apply_faults, delay_of
+from cluster.net.simulation.frame_faults import Delays, apply_faults, delay_of
 from cluster.net.tcp.keep_alive import UNREACHABLE_AFTER_S
 
 LatencyS: TypeAlias = tuple[float, float]
@@ -80,6 +81,19 @@ class _Held(NamedTuple):
 
 
 @attrs.define
+class _Delayed:
+    """A frame or event that waits at its sender, until `proceed` sends it on its way."""
+
+    sent_at: float
+    delays: Delays
+    proceed: Callable[[], None]
+
+    @property
+    def due_at(self) -> float:
+        return self.sent_at + sum(late_s for _, late_s in self.delays)
+
+
+@attrs.define
 class _HeldFrames:
     """The frames and events queued on one line because of a clog or a slow link."""
 
@@ -118,6 +132,8 @@ class FrameDelivery:
         self._owner = owner
         self._latency_s = latency_s
         self._waiting: dict[tuple[str, str], _HeldFrames] = {}
+        self._delayed: dict[object, deque[_Delayed]] = {}
+        """A queue for each `Direction`, and for each frame or event that others may overtake."""
         self._turn = 0
         self.busy_s: dict[Host, float] = {}
         """Maps each busy host to the interval, in seconds, at which it receives queued frames."""
@@ -130,7 +146,7 @@ class FrameDelivery:
     def send(self, source: Host, target: Host, order: Direction, frame: bytes) -> None:
         """Send a frame from `source` to `target`, behind all earlier frames of `order`."""
         path = self._faults.path(source, target, order.generation)
-        if path is CLEAR:
+        if path is CLEAR and order not in self._delayed:
             self._owner.booked(order, frame)
             self._schedule(source, target, order, frame, self._latency())
             return
@@ -143,12 +159,12 @@ class FrameDelivery:
             self._owner.lose(order, lost, why)
         for part in fate.parts:
             self._owner.booked(order, part.frame)
-            delay_s = self._latency() + part.delay_s
             if part.in_order:
-                self._schedule(source, target, order, part.frame, delay_s)
+                go = partial(self._schedule, source, target, order, part.frame, self._latency())
+                self._delay(order, part.delays, go)
             else:
                 arrive = partial(self._arrive, source, target, order, part.frame)
-                self._scheduler.call_at(self._scheduler.current_time() + delay_s, arrive)
+                self._overtakable(self._latency(), part.delays, arrive)
 
     def follow(
         self, source: Host, target: Host, order: Direction, event: Callable[[], None]
@@ -157,14 +173,17 @@ class FrameDelivery:
 
         If the path is cut, it runs when TCP's keep-alive would time out.
         """
-        arrival = self._scheduler.current_time() + self._travel_s(source, target)
-        order.last_arrival = arrival = max(arrival, order.last_arrival)
+        latency_s = self._latency()
 
         def lose() -> None:
-            self._scheduler.call_at(self._scheduler.current_time() + UNREACHABLE_AFTER_S, event)
+            self._call_in(UNREACHABLE_AFTER_S, event)
 
-        arrive = partial(self._event_arrives, source, target, event, lose, order.generation)
-        self._scheduler.call_at(arrival, arrive)
+        def go() -> None:
+            order.last_arrival = max(self._scheduler.current_time() + latency_s, order.last_arrival)
+            arrive = partial(self._event_arrives, source, target, event, lose, order.generation)
+            self._scheduler.call_at(order.last_arrival, arrive)
+
+        self._delay(order, self._delays(source, target), go)
 
     def signal(
         self, source: Host, target: Host, order: Direction, event: Callable[[], None]
@@ -173,7 +192,6 @@ class FrameDelivery:
         path = self._faults.path(source, target, order.generation)
         if path.is_cut:
             return
-        delay_s = min(self._latency_s or (0.0,)) + sum(rule.low_s for rule in path.delays)
 
         def arrive() -> None:
             if self._faults.path(source, target).is_clogged:
@@ -181,14 +199,13 @@ class FrameDelivery:
             else:
                 event()
 
-        self._scheduler.call_at(self._scheduler.current_time() + delay_s, arrive)
+        delays = tuple((rule, rule.low_s) for rule in path.delays)
+        self._overtakable(min(self._latency_s or (0.0,)), delays, arrive)
 
     def run_after_latency(self, source: Host, target: Host, event: Callable[[], None]) -> None:
         """Run `event` after the latency and delay of one frame, unless the path is cut."""
-        arrival = self._scheduler.current_time() + self._travel_s(source, target)
-        self._scheduler.call_at(
-            arrival, partial(self._event_arrives, source, target, event, _nothing)
-        )
+        arrive = partial(self._event_arrives, source, target, event, _nothing)
+        self._overtakable(self._latency(), self._delays(source, target), arrive)
 
     # ----------------------------------------------------------------------- frames in flight
 
@@ -206,9 +223,31 @@ class FrameDelivery:
     def _latency(self) -> float:
         return 0.0 if self._latency_s is None else self._rng.uniform(*self._latency_s)
 
-    def _travel_s(self, source: Host, target: Host) -> float:
-        delays = self._faults.path(source, target).delays
-        return self._latency() + sum(delay_of(rule, self._rng) for rule in delays)
+    def _call_in(self, seconds: float, call: Callable[[], None]) -> None:
+        self._scheduler.call_at(self._scheduler.current_time() + seconds, call)
+
+    def _delays(self, source: Host, target: Host) -> Delays:
+        rules = self._faults.path(source, target).delays
+        return tuple((rule, delay_of(rule, self._rng)) for rule in rules)
+
+    def _overtakable(self, latency_s: float, delays: Delays, arrive: Callable[[], None]) -> None:
+        self._delay(object(), delays, partial(self._call_in, latency_s, arrive))
+
+    def _delay(self, lane: object, delays: Delays, proceed: Callable[[], None]) -> None:
+        """Call `proceed` after the delays, and after all that waits in the same lane."""
+        if not delays and lane not in self._delayed:
+            proceed()
+            return
+        item = _Delayed(self._scheduler.current_time(), delays, proceed)
+        self._delayed.setdefault(lane, deque()).append(item)
+        self._scheduler.call_at(item.due_at, partial(self._pass_due, lane))
+
+    def _pass_due(self, lane: object) -> None:
+        queue = self._delayed.get(lane)
+        while queue and queue[0].due_at <= self._scheduler.current_time():
+            queue.popleft().proceed()
+        if not queue:
+            self._delayed.pop(lane, None)
 
     def _schedule(
         self, source: Host, target: Host, order: Direction, frame: bytes, delay_s: float
@@ -338,14 +377,21 @@ class FrameDelivery:
         (item.lose if is_cut else item.deliver)()
 
     def _faults_changed(self) -> None:
-        """Resume queued lines whose speed has changed, to release or retransmit their frames."""
+        """Cancel the delays of rules that have ended, and resume lines whose speed has changed."""
+        active = {*map(id, self._faults.rules())}  # two rules may be equal
+        for lane, queue in self._delayed.items():
+            for item in queue:
+                left = tuple(each for each in item.delays if id(each[0]) in active)
+                if len(left) < len(item.delays):
+                    item.delays = left
+                    due_at = max(item.due_at, self._scheduler.current_time())
+                    self._scheduler.call_at(due_at, partial(self._pass_due, lane))
         for line, waiting in self._waiting.items():
             path = self._faults.path(waiting.source, waiting.target)
             rate = 0.0 if path.is_clogged else path.bytes_per_second
             if rate != waiting.bytes_per_second:
                 waiting.bytes_per_second = 0.0
-                again = partial(self._resume, line)
-                self._scheduler.call_at(self._scheduler.current_time(), again)
+                self._call_in(0.0, partial(self._resume, line))
 
 
 def _place(host: Host) -> str:

@@ -15,6 +15,7 @@ from typing import Final, TypeAlias
 import attrs
 
 from cluster.net.simulation.fault_rules import FaultRule, Path
+from cluster.net.simulation.message_names import names_of
 from cluster.wire.dissect import dissect
 
 _TAIL_SHARE: Final = 0.01
@@ -32,9 +33,8 @@ second rule cannot undo the corruption.
 _FLIPS_MAX: Final = 8
 _GARBAGE_BYTES_MAX: Final = 16
 
-_ALSO_CALLED: Final = {"DirectWrite": "ReplicaWrite", "DirectRead": "ReplicaRead"}
-"""A rule for a replica request also applies to its direct path equivalent."""
-
+Delays: TypeAlias = tuple[tuple[FaultRule, float], ...]
+"""The rules that delay a frame, each with its seconds."""
 Hits: TypeAlias = list[tuple[str, FaultRule, bytes, float]]
 """Each hit holds its key in `FaultTable.counters`, the rule, the original frame and the delay."""
 
@@ -45,12 +45,12 @@ class Arrival:
 
     Attributes:
         frame: its bytes.
-        delay_s: the delay added to the base latency.
+        delays: added to the base latency.
         in_order: whether it keeps its position among the connection's other in-order frames.
     """
 
     frame: bytes
-    delay_s: float = 0.0
+    delays: Delays = ()
     in_order: bool = True
 
 
@@ -111,7 +111,7 @@ def _apply(rule: FaultRule, part: Arrival, rng: random.Random, hits: Hits) -> li
     if rule.kind == "delay":
         rule.tally.hit()
         hits.append(("delayed", rule, part.frame, late_s := delay_of(rule, rng)))
-        return [attrs.evolve(part, delay_s=part.delay_s + late_s)]
+        return [attrs.evolve(part, delays=(*part.delays, (rule, late_s)))]
     if not _applies(rule, rng):
         return [part]
     if rule.kind == "duplicate":
@@ -119,7 +119,7 @@ def _apply(rule: FaultRule, part: Arrival, rng: random.Random, hits: Hits) -> li
         return [part, part]
     if rule.kind == "reorder":
         hits.append(("reordered", rule, part.frame, late_s := rng.uniform(0.0, rule.window_s)))
-        return [attrs.evolve(part, delay_s=part.delay_s + late_s, in_order=False)]
+        return [attrs.evolve(part, delays=(*part.delays, (rule, late_s)), in_order=False)]
     hits.append(("corrupted", rule, part.frame, 0.0))
     return [attrs.evolve(part, frame=_damaged(part.frame, rng))]
 
@@ -135,11 +135,8 @@ def _by_message(
     apart: list[Arrival] = []
     lost: list[tuple[bytes, str]] = []
     for number, name in enumerate(whole.names):
-        own = [rule for rule in rules if rule.message in (name, _ALSO_CALLED.get(name))]
-        if not own:
-            untouched.append(number)
-            continue
-        alone = whole.frame_of([number])
+        names = names_of(name, alone := whole.frame_of([number]))
+        own = [rule for rule in rules if rule.message in names]
         if drop := next((r for r in own if r.kind == "drop" and _applies(r, rng)), None):
             hits.append(("lost", drop, alone, 0.0))
             lost.append((alone, f"dropped {name}"))

@@ -185,3 +185,37 @@ async def test_lost_frames_do_not_fill_the_window():
         net.faults.clear()
         await connection.send(b"still there")
         assert await connection.receive() == b"still there"
+
+
+@pytest.mark.parametrize("kind", ["delay", "reorder"])
+@virtual()
+async def test_late_frames_and_the_close_are_released_when_their_rule_ends(kind):
+    net, sink = FaultyNet(), Sink()
+    async with connected(net, sink) as connection:
+        settings = (120, 120) if kind == "delay" else (1.0, 3600)
+        getattr(net.faults, kind)("client", "server", *settings)
+        await numbered(connection, 3)
+        await trio.sleep(1)
+        assert not sink.frames
+        net.faults.clear()
+        await trio.sleep(SLACK_S if kind == "reorder" else 0)
+        await connection.send(b"\3")
+        await connection.aclose("done")
+        await trio.sleep(SLACK_S)
+        got = b"".join(frames(sink))
+        assert (got if kind == "delay" else bytes(sorted(got))) == b"\0\1\2\3"
+        assert "done" in sink.reasons[0]
+
+
+@virtual()
+async def test_the_end_of_one_delay_leaves_an_equal_one_in_force():
+    net, sink = FaultyNet(), Sink()
+    async with connected(net, sink) as connection:
+        first, _ = (net.faults.delay("client", "server", 10, 10) for _ in range(2))
+        sent_at = trio.current_time()
+        await connection.send(b"late")
+        await trio.sleep(1)
+        first.stop()
+        await trio.sleep(30)
+    [(arrived_at, _)] = sink.frames
+    assert arrived_at - sent_at == pytest.approx(10, abs=SLACK_S)

@@ -38,6 +38,10 @@ def effects_on(fate):
     return tuple(word for word, *_ in fate.hits)
 
 
+def late_s(part):
+    return sum(seconds for _, seconds in part.delays)
+
+
 def path(table):
     return table.path("a", "b")
 
@@ -86,7 +90,7 @@ def test_delays_add_up_and_keep_the_order():
 
     for fate in fates_of(add_faults, b"x", count=50):
         (part,) = fate.parts
-        assert 11 <= part.delay_s <= 12
+        assert 11 <= late_s(part) <= 12
         assert part.in_order
         assert effects_on(fate) == ("delayed", "delayed")
 
@@ -114,7 +118,7 @@ def test_reordered_frames_are_late_and_overtaken():
     for fate in fates_of(lambda table: table.reorder("a", "b", 1, 0.5), b"x", count=50):
         (part,) = fate.parts
         assert not part.in_order
-        assert 0 <= part.delay_s <= 0.5
+        assert 0 <= late_s(part) <= 0.5
 
 
 def test_of_a_pair_each_is_reordered_by_itself():
@@ -209,7 +213,7 @@ def test_delayed_messages_travel_alone_and_are_overtaken():
     rest, *late = fate.parts
     assert rest == Arrival(frame_of(READ))
     assert [part.frame for part in late] == [frame_of(FIRST), frame_of(SECOND)]
-    assert all(1 <= part.delay_s <= 2 and not part.in_order for part in late)
+    assert all(1 <= late_s(part) <= 2 and not part.in_order for part in late)
 
 
 def test_messages_are_doubled_and_reordered_by_type():
@@ -226,4 +230,4 @@ def test_rules_of_both_sorts_add_up():
         table.delay("a", "b", 5, 5, message="ReplicaRead")
 
     (fate,) = fates_of(add_faults, frame_of(FIRST, READ))
-    assert [part.delay_s for part in fate.parts] == [1, 6]
+    assert [late_s(part) for part in fate.parts] == [1, 6]
