@@ -59,11 +59,12 @@ from cluster.process.preloading import preload_node
 from cluster.process.service_manager import EXIT_UNSAVED, READY, STOPPING, notify
 from cluster.process.signals import follow_signals, receive_signals
 from cluster.process.stall_detector import StallDetector
-from cluster.process.starting import LAUNCHED, SEED_ON_STDIN
+from cluster.process.starting import LAUNCHED, SEED_ON_STDIN, SOCKET_VARIABLE
 from cluster.unix import require_unix
 
 EXIT_FAILED: Final = 1
 EXIT_USAGE: Final = 2
+STATUS_INTERVAL_S: Final = 1.0
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -190,10 +191,25 @@ async def _announce(node: Node, first: bool) -> None:
         http = node.http_address or "off"
         resp = "".join(f" {kind}={address}" for kind, address in node.resp_addresses.items())
         print(f"listening node={name} ws={node.address} http={http}{resp}", flush=True)  # noqa: T201
+    if os.environ.get(SOCKET_VARIABLE):
+        await _report_waiting(node)
     await node.serving.wait()
     collect_and_freeze()  # pause for a full collection now, before clients arrive
     print(f"ready node={name}", flush=True)  # noqa: T201
     await notify(READY)
+
+
+async def _report_waiting(node: Node) -> None:
+    """Until the node serves, tell the service manager why it does not, for `systemctl status`."""
+    while True:
+        with trio.move_on_after(STATUS_INTERVAL_S):
+            await node.serving.wait()
+            return
+        try:
+            reason = await node.control.readiness(STATUS_INTERVAL_S)
+        except ClusterError as error:
+            reason = str(error)
+        await notify(f"STATUS={reason}".encode())
 
 
 def _log_failure(error: Exception, config: Config | None) -> None:

@@ -15,11 +15,13 @@ from cluster.core.types import Level
 from cluster.errors import ConfigError
 from cluster.parsing.option_table import option, resolve, switch
 from cluster.parsing.plugin_classes import class_with_options
+from cluster.parsing.text_file import read_text
 from cluster.parsing.url import PORT_DEFAULT, ClusterUrl, cluster_url
 from cluster.parsing.values import choice, completed, duration_s, either, host_fixed_port, path
 
 TARGET_DEFAULT: Final = f"127.0.0.1:{PORT_DEFAULT}"
 TIMEOUT_S_MAX: Final = 3600.0
+TOKEN_BYTES_MAX: Final = 1 << 16
 
 
 def seconds(text: str) -> float:
@@ -151,6 +153,10 @@ class ClientOptions:
     )
     """It is never printed."""
 
+    token_file: str | None = option(
+        "token-file", path, "FILE", None, "read the token from FILE, unless one is given"
+    )
+
     transport: str | None = option(
         "transport",
         class_with_options,
@@ -175,6 +181,13 @@ def client_options(flags: Mapping[str, Any], environment: Mapping[str, str]) -> 
     if "targets" in flags:
         environment = {name: text for name, text in environment.items() if name != "HYPERCACHE_URL"}
     options = resolve(ClientOptions, flags, environment)
+    if options.token_file and "token" not in flags and ("token_file" in flags or not options.token):
+        text = read_text("--token-file", options.token_file, TOKEN_BYTES_MAX).strip()
+        try:
+            flags = {**flags, "token": text} if "token_file" in flags else flags
+            options = attrs.evolve(options, token=_token(text))
+        except ValueError as error:
+            raise ConfigError(f"--token-file: {options.token_file} {error}") from None
     if (url := options.url) is None:
         return options
     if "targets" in flags:

@@ -61,7 +61,7 @@ _OF_SERVICE: Final = re.compile(
 HyperCache."""
 CLIENT_VARIABLES: Final = frozenset(
     ENVIRONMENT_PREFIX + each
-    for each in ("URL", "TARGET", "TIMEOUT", "TOKEN", "JSON", "CONSISTENCY")
+    for each in ("URL", "TARGET", "TIMEOUT", "TOKEN", "TOKEN_FILE", "JSON", "CONSISTENCY")
 )
 """Variables of the client commands: a node also starts in a shell that has them set."""
 

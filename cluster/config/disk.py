@@ -63,3 +63,12 @@ class DiskOptions:
         "restore all nodes from snapshots of different ages; deleted keys may come back",
     )
     """Pass it to all nodes, for one start only. See docs/operating/backups.md."""
+
+    backup_max_age_s: float | None = option(
+        "backup-max-age",
+        between(duration_s, "1m", "336h"),
+        "DURATION",
+        None,
+        "raise an alert if no export --keep has finished for this long",
+        unset="no backups are expected",
+    )

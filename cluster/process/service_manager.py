@@ -17,7 +17,7 @@ from cluster.process.starting import SOCKET_VARIABLE
 EXIT_UNSAVED: Final = 3
 """The exit code of a node after a shutdown in which its disk did not take the last changes."""
 
-READY: Final = b"READY=1"
+READY: Final = b"READY=1\nSTATUS="
 STOPPING: Final = b"STOPPING=1"
 
 SEND_TIMEOUT_S: Final = 5.0
@@ -36,4 +36,6 @@ async def notify(state: bytes) -> None:
                 await sender.sendto(state, address)
     except (OSError, trio.TooSlowError) as error:
         reason = getattr(error, "strerror", None) or "it is not accepting messages"
-        logger.warning("cannot send {} to the service manager: {}", state.decode(), reason)
+        logger.warning(
+            "cannot send {} to the service manager: {}", state.decode().split("\n")[0], reason
+        )

@@ -77,6 +77,7 @@ def test_every_option_can_come_from_each_source(tmp_path):
         "tls-mode": "prefer", "allowed-host": "cache.example",
         "transport": "a:B,c=d", "seed-source": "e:F", "also-tcp": "true",
         "data-dir": "/d", "default-data-dir": "/e", "fsync-interval": "2s",
+        "backup-max-age": "26h",
         "resp": "127.0.0.1:3", "resp-master": "web", "resp-redeliver": "all", "resp-evict": "1,2",
         "resp-ordered-evict": "3",
         "notify-keyspace-events": "KEA",

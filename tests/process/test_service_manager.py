@@ -23,7 +23,7 @@ async def test_states_reach_the_socket_of_the_service_manager(manager, monkeypat
         monkeypatch.setenv("NOTIFY_SOCKET", path)
         await notify(READY)
         await notify(STOPPING)
-    assert [manager.recv(99), manager.recv(99)] == [b"READY=1", b"STOPPING=1"]
+    assert [manager.recv(99), manager.recv(99)] == [b"READY=1\nSTATUS=", b"STOPPING=1"]
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has abstract names")
@@ -31,7 +31,7 @@ async def test_the_socket_may_have_an_abstract_name(manager, monkeypatch):
     manager.bind("")  # the system chooses an abstract name
     monkeypatch.setenv("NOTIFY_SOCKET", "@" + manager.getsockname()[1:].decode())
     await notify(READY)
-    assert manager.recv(99) == b"READY=1"
+    assert manager.recv(99) == READY
 
 
 async def test_a_socket_that_is_gone_is_only_logged(monkeypatch):

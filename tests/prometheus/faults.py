@@ -132,6 +132,11 @@ FAULTS = {
         ONE_NODE,
     ),
     "HyperCacheUnprotected": ({"open": "1"}, DAY, ONE_NODE),
+    "HyperCacheBackupMissing": (
+        {"backup_max_age_seconds": "600", "backup_timestamp_seconds": f"{60 * WELL}"},
+        11,
+        CLUSTER,
+    ),
 }
 """By alert: the series that differ at the first node, after how many minutes the alert fires, and
 the labels that say where, besides the job."""

@@ -82,6 +82,9 @@ SEEN = {
         {"certificate_expiry_timestamp_seconds": 1000 + 5 * 86_400}
     ),
     "HyperCacheUnprotected": seen_by("n1", open="everybody may do everything"),
+    "HyperCacheBackupMissing": counted(
+        {"backup_max_age_seconds": 600, "backup_timestamp_seconds": 399}
+    ),
 }
 """The answers of the nodes during the fault of each alert."""
 WITH_NODES = [alert for alert in FAULTS if alert != "HyperCacheClusterGone"]

@@ -1,4 +1,4 @@
-"""Keeps the file that `export --force` would replace by one with far fewer keys.
+"""Keeps old exports: the latest ones for `--keep`, and one that has far more keys than the new one.
 
 A nightly export also runs after a cluster has lost its keys, when the old file is their only copy.
 Clients have usually written some new keys by then, so the new file need not be empty.
@@ -45,6 +45,19 @@ def keep_if_fuller(path: Path, new_keys: int, new_bytes: int) -> str:
         f"the new {path} has {new_keys} keys, and the old one {had}, so it stays as {kept}: if "
         "the cluster has lost keys, import that with --skip-existing; otherwise delete it"
     )
+
+
+def rotate(path: Path, count: int) -> None:
+    """Rename FILE to FILE.1, FILE.1 to FILE.2 and so on, so that a new FILE makes `count` files.
+
+    Raises:
+        OSError: one cannot be renamed.
+    """
+    files = [path, *(Path(f"{path}.{number}") for number in range(1, count))]
+    # Stop at a gap, so that repeating an interrupted rotation drops no further file.
+    last = next((at for at, each in enumerate(files) if not each.exists()), count - 1)
+    for at in range(last, 0, -1):
+        files[at - 1].replace(files[at])
 
 
 def _keys_in(path: Path) -> int:

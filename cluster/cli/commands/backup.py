@@ -17,7 +17,7 @@ from typing import IO, Any, Final
 import attrs
 import trio
 
-from cluster.cli.asking import first_answer
+from cluster.cli.asking import ask_all, find_members, first_answer
 from cluster.cli.backups.exporting import Exporter, Place, place_in
 from cluster.cli.backups.formats import (
     BINARY,
@@ -41,7 +41,7 @@ from cluster.cli.backups.json_lines import (
 )
 from cluster.cli.backups.ordered_keys import SnapshotLostError, lacking_databases
 from cluster.cli.backups.redis_link import is_url, linked, parse_url
-from cluster.cli.backups.replacing import keep_if_fuller
+from cluster.cli.backups.replacing import keep_if_fuller, rotate
 from cluster.cli.backups.restoring import RestoredRecords, parts_with, read_offline_journals
 from cluster.cli.backups.retrying import retrying
 from cluster.cli.backups.target import has_keys
@@ -87,6 +87,7 @@ PARTIAL: Final = ".partial"
 MODE: Final = 0o600
 """An export holds what only its owner should read."""
 OFFSET_MAX: Final = 1 << 62
+KEEP_MAX: Final = 1000
 UNREACHABLE: Final = "only the ordered port is open, so Redis clients would not see these keys"
 FOR_PYTHON: Final = "for HyperCache's Python client and its adapters, add --unordered"
 CHOOSE: Final = (
@@ -109,6 +110,14 @@ def add_commands(commands: Commands) -> None:
         f"(default: from FILE's extension, or {BINARY})",
     )
     export.add_argument("--force", action="store_true", help="replace FILE if it exists")
+    export.add_argument(
+        "--keep",
+        type=checked(between(whole, "1", str(KEEP_MAX))),
+        metavar="N",
+        default=0,
+        help="for scheduled backups: keep the N newest exports as FILE, FILE.1 and so on, and "
+        "report success to the nodes",
+    )
     export.add_argument(
         "--resume", action="store_true", help=f"continue the FILE{PARTIAL} of an interrupted export"
     )
@@ -202,10 +211,10 @@ async def _export(shell: Shell, arguments: argparse.Namespace) -> int:
             f"export: --resume needs --format {BINARY}; restart the {kind} export from the "
             "beginning"
         )
-    path = _new_file(arguments.file, replace=arguments.force)
+    path = _new_file(arguments.file, replace=arguments.force or arguments.keep > 0)
 
     def target() -> Path:
-        return _target(shell, path, partial_path, place)
+        return _target(shell, path, partial_path, place, arguments.keep)
 
     with _written(path, target) as (file, partial_path):
         place = _place(file, arguments) if arguments.resume else Place()
@@ -229,12 +238,25 @@ async def _export(shell: Shell, arguments: argparse.Namespace) -> int:
             raise
         _keep_rights(shell, path, file)
     _print_counts(shell, {"keys": place.keys, "locks_left_out": exporter.leases})
+    if arguments.keep and not arguments.prefix and not place.incomplete:
+        await _report_backup(shell)
     return _report_missing(shell, lacking_databases(place.incomplete), "exported")
 
 
+async def _report_backup(shell: Shell) -> None:
+    """Tell the nodes that a backup is on the disk. It remains valid if none takes note."""
+    try:
+        answers = await ask_all(shell, await find_members(shell), "backup_done")
+        failure = "" if any(each.body for each in answers) else answers[0].error
+    except ClusterError as error:
+        failure = str(error)
+    if failure:
+        shell.output.remark(f"the backup is complete, but no node has recorded that: {failure}")
+
+
 async def _export_to_stream(shell: Shell, arguments: argparse.Namespace, kind: str) -> int:
-    if arguments.resume or arguments.force:
-        raise ConfigError("export: --force and --resume need a FILE, not standard output")
+    if arguments.resume or arguments.force or arguments.keep:
+        raise ConfigError("export: --keep, --force and --resume need a FILE, not standard output")
     if shell.output.for_people and kind != LINES:
         raise ConfigError("export: a terminal cannot show this; name a FILE, or use a pipe")
     if shell.output.is_mixed and not shell.output.for_people:  # there, messages spoil no line
@@ -264,13 +286,14 @@ def _keep_rights(shell: Shell, path: Path, file: IO[bytes]) -> None:
         )
 
 
-def _target(shell: Shell, path: Path, partial_path: Path, place: Place) -> Path:
+def _target(shell: Shell, path: Path, partial_path: Path, place: Place, keep: int) -> Path:
     """Return the name for a finished export. An old file that may have lost keys is kept."""
     if place.incomplete:
         shell.output.remark(f"{path} is not written; the readable keys are in {path}.incomplete")
         return Path(f"{path}.incomplete")
     if path.exists() and (warning := keep_if_fuller(path, place.keys, partial_path.stat().st_size)):
         shell.output.remark(warning)
+    rotate(path, keep)
     return path
 
 

@@ -94,6 +94,7 @@ TOPICS: Final[Mapping[str, Permission]] = {
     "keys": _needs(READ, keys=Keys.SOME),
     "key_counts": _needs(READ, keys=Keys.ALL),
     "databases": KNOWN,
+    "backup_done": _needs(READ, keys=Keys.ALL, changes=True),
     "ordered_export": _needs(READ, keys=Keys.SOME),
     "ordered_import": _needs(WRITE, keys=Keys.SOME),
     "evictions": _needs(READ, keys=Keys.SOME),

@@ -432,6 +432,13 @@ class ControlApi(ControlAccess):
             "hypercache_dist_open",
             "1: other machines can send tokens to this node without TLS. --insecure sets it to 0.",
         ).labels().set(float(bool(config.token_warning())))
+        node.registry.gauge(
+            "hypercache_dist_backup_max_age_seconds", "--backup-max-age, or 0 without it."
+        ).labels().set(config.backup_max_age_s or 0)
+        self._last_backup: Final = node.registry.gauge(
+            "hypercache_dist_backup_timestamp_seconds",
+            "Unix time at which the latest export --keep finished; 0: none since the node started.",
+        ).labels()
 
     async def answer(
         self,
@@ -510,6 +517,7 @@ class ControlApi(ControlAccess):
             "sync": self._sync,
             "drain": self._drain.answer,
             "acknowledge_loss": self._acknowledge_loss,
+            "backup_done": self._backup_done,
             "hints": self._hints,
             "hints_drained": self._hints_drained,
             "actors": self._actors,
@@ -688,6 +696,11 @@ class ControlApi(ControlAccess):
         """Stop reporting the writes that may be lost. `loss` is as it was in `status`."""
         loss = await ask(self._node.refs.replicator, AcknowledgeLoss(), timeout_s)
         return {"node": self._node.node_id, "loss": loss and attrs.asdict(loss)}
+
+    async def _backup_done(self, _: Arguments, _timeout_s: float) -> Any:
+        """Record that a complete backup has just been saved; answers True."""
+        self._last_backup.set(self._node.environment.wall_ms() / 1000)
+        return True
 
     async def _hints(self, _: Arguments, timeout_s: float) -> Any:
         """The hints that this node keeps for peers that missed writes."""

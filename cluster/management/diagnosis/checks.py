@@ -6,6 +6,7 @@ from typing import Final
 from cluster.management.diagnosis.actor_checks import check_actors
 from cluster.management.diagnosis.advice import with_restarts
 from cluster.management.diagnosis.answers import Answer
+from cluster.management.diagnosis.backup_checks import check_backups
 from cluster.management.diagnosis.causes import with_causes
 from cluster.management.diagnosis.client_checks import check_clients
 from cluster.management.diagnosis.data_checks import check_data
@@ -61,6 +62,7 @@ def _check_all(situation: Situation) -> Iterator[Finding]:
     yield from check_hosts(situation)
     yield _clocks(answered, situation.nodes)
     yield from check_setup(situation)
+    yield from check_backups(situation.nodes)
     yield _openness(situation)
 
 

@@ -35,6 +35,8 @@ METRICS: Final = (
     "journal_behind_seconds",
     "journal_damaged",
     "certificate_expiry_timestamp_seconds",
+    "backup_max_age_seconds",
+    "backup_timestamp_seconds",
     "quorum_failures_total",
     "operations_total",
     "ordered_transactions_total",

@@ -321,3 +321,16 @@ groups:
         annotations:
           summary: Other machines can use a node without credentials or TLS
           runbook: docs/alerts/HyperCacheUnprotected.md
+
+      - alert: HyperCacheBackupMissing
+        # The ranges outlast restarts of the nodes. The first backup is due counting from the hour
+        # in which --backup-max-age was first seen.
+        expr: |
+          time() - (
+            max by (job) (max_over_time(hypercache_dist_backup_timestamp_seconds[15d])) > 0
+            or min by (job) (min_over_time(timestamp(hypercache_dist_backup_max_age_seconds > 0)[15d:1h])))
+          > max by (job) (hypercache_dist_backup_max_age_seconds > 0)
+        labels: {severity: warning}
+        annotations:
+          summary: A scheduled backup has failed or has not run
+          runbook: docs/alerts/HyperCacheBackupMissing.md

@@ -1,10 +1,13 @@
-"""`export --force` keeps an old file that may be the only copy of lost keys."""
+"""`export --force` and `--keep` keep an old file that may be the only copy of lost keys."""
+
+import json
 
 import pytest
+import trio
 
 from actors.testing import virtual
 from cluster.cli.backups.formats import FORMATS
-from cluster.cli.backups.replacing import keep_if_fuller
+from cluster.cli.backups.replacing import keep_if_fuller, rotate
 from tests.cli.backups.test_backup import run
 from tests.cluster.kit.memory_cluster import memory_cluster
 
@@ -46,3 +49,68 @@ def test_files_of_an_unknown_format_are_kept_by_their_size_up_to_a_limit(tmp_pat
         assert not keep_if_fuller(file, 1, 50)
         assert "is much larger" in keep_if_fuller(file, 1, 49)
     assert [each.read_text()[0] for each in sorted(tmp_path.iterdir())] == ["a", "b", "e"]
+
+
+def contents(folder):
+    return {each.name: each.read_bytes() for each in folder.iterdir()}
+
+
+def test_an_interrupted_rotation_costs_no_further_file(tmp_path):
+    for name in ("backup", "backup.2", "backup.3"):
+        (tmp_path / name).write_text(name)
+    for _ in range(2):
+        rotate(tmp_path / "backup", 4)
+    assert contents(tmp_path) == {
+        "backup.1": b"backup",
+        "backup.2": b"backup.2",
+        "backup.3": b"backup.3",
+    }
+
+
+@pytest.mark.slow
+@virtual()
+async def test_the_newest_backups_stay_and_neither_failure_nor_loss_displaces_them(tmp_path):
+    file = tmp_path / "backup"
+    async with memory_cluster(3) as cluster, cluster.client() as cache:
+        await cache.set_many(ITEMS)
+        written = []
+        for night in range(3):
+            await cache.set("night", night)
+            ran = await run(cluster, "export", file, "--keep", "2")
+            assert (ran.code, ran.err) == (0, "")
+            written.append(file.read_bytes())
+        assert contents(tmp_path) == {"backup": written[2], "backup.1": written[1]}
+        assert {each.stat().st_mode & 0o777 for each in tmp_path.iterdir()} == {0o600}
+
+        await cache.delete_many(ITEMS)
+        for _ in range(3):
+            await run(cluster, "export", file, "--keep", "2")
+        before = contents(tmp_path)
+        assert before["backup.kept-1"] == written[2]
+
+        cluster.kill("n2")
+        cluster.kill("n3")
+        assert (await run(cluster, "export", file, "--keep", "2")).code == 3
+        assert contents(tmp_path) == before
+
+
+@pytest.mark.slow
+@virtual()
+async def test_only_a_complete_scheduled_backup_ends_the_warning(tmp_path):
+    async def is_overdue():
+        findings = json.loads((await run(cluster, "doctor", "--json")).out)["findings"]
+        [found] = [each for each in findings if each["check"] == "backups are recent"]
+        return found["headline"] == "A backup is overdue"
+
+    async with memory_cluster(2, backup_max_age_s=60) as cluster:
+        assert not await is_overdue()
+        await trio.sleep(61)
+        await run(cluster, "export", tmp_path / "by-hand")
+        await run(cluster, "export", tmp_path / "part", "--keep", "2", "--prefix", "k")
+        assert await is_overdue()
+        await run(cluster, "export", tmp_path / "backup", "--keep", "2")
+        assert not await is_overdue()
+        for name in cluster.names:
+            assert cluster[name].counter("hypercache_dist_backup_timestamp_seconds")
+        await trio.sleep(61)
+        assert await is_overdue()

@@ -8,6 +8,7 @@ import signal
 import socket
 import subprocess
 import sys
+import time
 import urllib.request
 
 import pytest
@@ -71,8 +72,24 @@ async def test_a_service_manager_hears_when_a_node_is_ready_and_when_it_stops(tm
         manager.settimeout(PATIENCE_S)
         command = ("env", f"NOTIFY_SOCKET={path}", *NODE_COMMAND)
         async with launch_cluster(1, command=command, log_dir=tmp_path):
-            assert manager.recv(99) == b"READY=1"
+            while (state := manager.recv(999)).startswith(b"STATUS="):
+                pass
+            assert state == b"READY=1\nSTATUS="
         assert manager.recv(99) == b"STOPPING=1"
+
+
+def test_a_service_manager_hears_what_a_node_waits_for():
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager, unix_socket_path() as path:
+        manager.bind(path)
+        manager.settimeout(PATIENCE_S)
+        options = ("--bind", "127.0.0.1:0", "--http", "off", "--bootstrap-expect", "3")
+        deadline = time.monotonic() + PATIENCE_S
+        with subprocess.Popen(["env", f"NOTIFY_SOCKET={path}", *NODE_COMMAND, *options]) as node:
+            try:
+                while not (state := manager.recv(999)).startswith(b"STATUS=no ring yet"):
+                    assert time.monotonic() < deadline, state
+            finally:
+                node.terminate()
 
 
 async def test_a_node_whose_output_nobody_takes_serves_and_ends_in_order(tmp_path):
