@@ -40,17 +40,17 @@ class LogEntry:
         position: its own position.
         committed: the highest index that its leader knew to be committed when it made the entry.
         chunks: its changes, in parts that each take at most a few milliseconds to apply.
+        size_bytes: of these chunks.
     """
 
     previous: Position
     position: Position
     committed: int
     chunks: Sequence[bytes]
+    size_bytes: int = attrs.field(init=False)
 
-    @property
-    def size_bytes(self) -> int:
-        """The size of its chunks."""
-        return sum(map(len, self.chunks))
+    def __attrs_post_init__(self) -> None:
+        self.size_bytes = sum(map(len, self.chunks))
 
 
 @attrs.frozen

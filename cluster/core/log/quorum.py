@@ -27,6 +27,7 @@ Deviations from PacificA:
 """
 
 from collections.abc import Sequence
+from itertools import repeat
 from typing import Final
 
 import attrs
@@ -67,8 +68,8 @@ class Quorum:
 
     def have_members_answered(self, has_saved: bool) -> bool:
         """Whether this round confirms a read, or with `has_saved`, commits the last entry."""
-        members = self.registration.members
-        return self.is_usable and all(self.has_answered(x, has_saved) for x in members)
+        answers = map(self.has_answered, self.registration.members, repeat(has_saved))
+        return self.is_usable and all(answers)
 
     def has_answered(self, node: NodeId, has_saved: bool) -> bool:
         """Whether an owner has answered in this round, and if required, has saved all entries."""

@@ -3,7 +3,7 @@
 It decides what leaves, when, and by which way, but never what is committed; see `quorum`.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from math import inf
 from typing import Final
 
@@ -14,7 +14,6 @@ from cluster.core.log.copying import OutgoingCopy
 from cluster.core.log.entries import START, Position
 from cluster.core.log.flows import Flow
 from cluster.core.log.follower import (
-    DELAY_MAX_S,
     HEARTBEAT_S,
     LAG_S,
     PROBE_MAX_S,
@@ -25,7 +24,14 @@ from cluster.core.log.follower import (
     SentRequest,
 )
 from cluster.core.log.host import LogHost
-from cluster.core.log.messages import EntryPiece, LogAppend, LogCopy, LogStatus, request_id
+from cluster.core.log.messages import (
+    EntryPiece,
+    LogAppend,
+    LogCopy,
+    LogStatus,
+    LogStep,
+    request_id,
+)
 from cluster.core.log.quorum import Quorum
 from cluster.core.log.relays import DIRECT, send_by, ways_to
 from cluster.core.log.replica import LogReplica
@@ -40,13 +46,13 @@ STAGE_SHARE: Final = 4
 written meanwhile, but small entries take several times their size in memory."""
 DISK_BYTES_S: Final = 8 << 20
 """A round gets a further second for so many bytes that an owner has to save."""
-DELAYS_AVERAGED: Final = 8
 
 
 class LogSender:
     """See the module.
 
     Attributes:
+        has_only_steps: whether the present round has sent steps, and no other requests.
         urgent: the owners that the present round waits for.
         give_up_at: when that round fails. Large transfers that make progress put it off.
         more_s: the time that a round gets for slow disks.
@@ -55,8 +61,14 @@ class LogSender:
     """
 
     def __init__(
-        self, host: LogHost, replica: LogReplica, quorum: Quorum, comparison: RowComparison
+        self,
+        host: LogHost,
+        replica: LogReplica,
+        quorum: Quorum,
+        comparison: RowComparison,
+        on_late: Callable[[], None],
     ) -> None:
+        self._on_late: Final = on_late
         self._timers: Final = replica.scheduler
         self._host: Final = host
         self._replica: Final = replica
@@ -64,13 +76,17 @@ class LogSender:
         self._quorum: Final = quorum
         self._comparison: Final = comparison
         self._term: Final = quorum.registration.term
+        self._large_bytes: Final = host.limits.part_bytes // 8
         self.urgent: Sequence[NodeId] = ()
+        self.has_only_steps = False
         self._traced: Sequence[int] = ()
         self.give_up_at, self._wakes_at = -inf, inf
         self.last_large, self._shared = (START, 0), 0
         self.more_s = 0.0
         self._number = 0
         """Of the last request to any owner."""
+        self._announced = 0
+        """Later requests name the present members and epoch."""
         self._flows: Final = {host.node: self._timers.start(self._keep_times())}
         """That one, and for each other owner the last flow that made its image."""
 
@@ -86,7 +102,7 @@ class LogSender:
         followers = {x: known.get(x) or Follower(x, now, None, self._number + 1) for x in others}
         for follower in followers.values():
             follower.due_at = now
-        self.urgent = self.urgent and others
+        self.urgent, self._announced = self.urgent and others, self._number
         return followers
 
     def trim(self) -> None:
@@ -110,31 +126,47 @@ class LogSender:
     # ------------------------------------------------------------------ rounds
 
     def begin_round(
-        self, now: float, urgent: Sequence[NodeId], size_bytes: int, traced: Sequence[int]
+        self, now: float, size_bytes: int, traced: Sequence[int], *, is_for_all: bool
     ) -> float:
-        """Ask some owners at once, and let the others follow. Returns when answers are late."""
+        """Ask the members or all owners, and let others follow. Returns when answers are late."""
+        followers = self._quorum.followers
+        urgent = [*followers] if is_for_all else self._quorum.registration.members
         self.urgent, self._traced, late_at = urgent, traced, now + LAG_S
         timeout_s = self._host.limits.timeout_s + self.more_s
         self.give_up_at = now + timeout_s + size_bytes / DISK_BYTES_S
-        for follower in self._quorum.followers.values():
-            follower.needed = self._number + 1
-            if follower.status and follower.status.last == self._log.applied:
+        self.has_only_steps = len(urgent) > 1
+        needed, applied = self._number + 1, self._log.applied
+        for follower in followers.values():
+            follower.needed = needed
+            if (status := follower.status) and status.last == applied:
                 follower.current_at = now
             if follower.node in urgent:
                 late_at += follower.delay_s
-                self.ask(follower)
+                if is_for_all or not self._send_step(follower, now):
+                    self.has_only_steps = False
+                    self.ask(follower)
             elif size_bytes and follower.due_at > now + LAG_S:
                 self._plan(follower, now + LAG_S)
         return late_at
 
+    @property
+    def awaits_step(self) -> bool:
+        """Whether the present round cannot end before a member has answered its step."""
+        if self.has_only_steps:
+            for follower in self._quorum.followers.values():
+                if follower.request and follower.node in self.urgent:
+                    return True
+        return False
+
     def ask_all(self) -> None:
         """Extend the present round to all owners."""
-        self.urgent = [*self._quorum.followers]
+        self.urgent, self.has_only_steps = [*self._quorum.followers], False
         for follower in self._quorum.followers.values():
             self.ask(follower)
 
     def announce_members(self) -> None:
         """Send all owners a request soon, since requests name the members."""
+        self._announced = self._number
         for follower in self._quorum.followers.values():
             self._plan(follower, min(follower.due_at, self._timers.now + LAG_S))
 
@@ -155,14 +187,13 @@ class LogSender:
         self, follower: Follower, before: LogStatus | None, status: LogStatus, way: NodeId
     ) -> None:
         """End the request under way, if there is one, and decide what to send next."""
-        request, follower.request = follower.request, None
+        request = follower.request
         if way == DIRECT or request:
             follower.way = way
         if request:
-            follower.delay_s = min(self._timers.now - request.sent_at, DELAY_MAX_S)
+            follower.end_request(self._timers.now - request.sent_at)
             if status.last == request.last:  # under load, a distant owner never has the latest one
                 follower.current_at = max(follower.current_at, request.sent_at)
-            follower.mean_delay_s += (follower.delay_s - follower.mean_delay_s) / DELAYS_AVERAGED
         if before and (before.received != status.received and status.received[1]):
             self._extend(0)
         if follower.node in self.urgent:
@@ -173,6 +204,17 @@ class LogSender:
         self._plan_after_answer(follower, status, request)
         if self._log.entries_bytes > self._host.limits.entries_bytes:
             self.trim()
+
+    def on_stepped(self, follower: Follower, request: SentRequest, status: LogStatus) -> None:
+        """Like `on_answer`, but with less to decide if the present round has sent that step."""
+        if status.number < follower.needed or not self.urgent:
+            self.on_answer(follower, None, status, DIRECT)
+            return
+        follower.current_at = now = self._timers.now
+        follower.end_request(now - request.sent_at)
+        self._trace("answer", "ok", follower)
+        is_done = status.committed == self._log.last.index  # else a request announces the commit
+        self._plan(follower, now + (HEARTBEAT_S if is_done else PROBE_MAX_S))
 
     def _plan_after_answer(
         self, follower: Follower, status: LogStatus, request: SentRequest | None
@@ -231,6 +273,7 @@ class LogSender:
         """Ask for the answer to the request under way, if necessary on several ways."""
         host, node, now = self._host, follower.node, self._timers.now
         late_s = now - request.sent_at
+        self._on_late()
         pause_max_s = PROBE_MAX_S if node in host.reachable else HEARTBEAT_S
         follower.due_at = now + min(max(LAG_S, late_s), pause_max_s)
         is_silent = late_s >= RELAYS_AFTER_S + 2 * follower.delay_s
@@ -255,9 +298,8 @@ class LogSender:
         elif after := follower.shared_with(log):
             if follower.state is not FollowerState.REPLICATING:
                 follower.become(FollowerState.REPLICATING)
-            part_bytes = self._host.limits.part_bytes
-            pieces = follower.next_pieces(log, after, part_bytes)
-            is_large = sum([len(each.chunk) for each in pieces]) >= part_bytes // 8
+            pieces = follower.next_pieces(log, after, self._host.limits.part_bytes)
+            is_large = sum([len(each.chunk) for each in pieces]) >= self._large_bytes
             if is_large and now < follower.progress_at + STALLED_S:
                 follower.way = DIRECT  # its answers were only queued behind its own large message
             follower.number = self._number = self._number + 1
@@ -268,8 +310,32 @@ class LogSender:
                 self._begin_image(follower, copy, in_stages=status.takes_changes)
                 return
             is_large = True
-        follower.request = SentRequest(now, is_large, log.last)
+        self._await_answer(follower, now, is_large=is_large)
+
+    def _await_answer(self, follower: Follower, now: float, *, is_large: bool) -> None:
+        follower.request = SentRequest(now, is_large, self._log.last)
         self._plan(follower, now + LAG_S + 2 * follower.delay_s)
+
+    def _send_step(self, follower: Follower, now: float) -> bool:
+        """Do the same as `ask` with a `LogStep`, or return False if that cannot say it all."""
+        log, status, term = self._log, follower.status, self._term
+        if follower.request or follower.way or follower.state is not FollowerState.REPLICATING:
+            return False
+        if not (status and status.takes_steps and status.number > self._announced):
+            return False
+        if self._replica.promised != term:  # the last entry may be its successor's
+            return False
+        if status.saved != (term, log.committed) or status.last != status.saved:
+            return False
+        chunk = b"" if status.last == log.last else log.last_chunk
+        if chunk is None or len(chunk) >= self._large_bytes:
+            return False
+        follower.traced = follower.number = self._number = number = self._number + 1
+        step = LogStep(term, log.origin, number, log.committed, self._shared, chunk)
+        self._host.outbox.send(follower.node, self._replica.database, step)
+        self._trace("attempt", "LogAppend", follower)
+        self._await_answer(follower, now, is_large=False)
+        return True
 
     def _waits_for_room(self, follower: Follower, status: LogStatus) -> bool:
         """Whether to hold back what a full owner lacks, until its caches have shrunk.

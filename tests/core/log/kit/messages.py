@@ -4,6 +4,7 @@ import msgpack
 
 from cluster.core.log.changes import CLEAR
 from cluster.core.log.messages import MARK
+from tests.core.log.kit.toy import Operation
 from tests.core.log.kit.toy_world import ScriptedWorld
 
 CHUNKS = CLEAR, b"\xc1", *map(msgpack.packb, (1, [], {"k": b""}, {b"k": 1}, {b"k": None}))
@@ -25,6 +26,12 @@ def play_all_messages(on_message):
         world.run_for(0.3)
         for leader in world.leaders():
             world.start_write(leader, name.encode(), bytes(500))
+    for value in b"a", b"b":  # small entries and reads for members that are in step
+        world.run_for(0.3)
+        for leader in world.leaders():
+            world.start_write(leader, b"k", value)
+            world.run_for(0.5)
+            world.submit(leader, Operation(b"k"))
     world.run_for(0.3)
     world.lose_disk("n3")
     world.run_for(2.5)

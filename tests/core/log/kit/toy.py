@@ -14,6 +14,8 @@ from cluster.core.log.messages import (
     LogAppend,
     LogCopy,
     LogStatus,
+    LogStep,
+    LogStepped,
     LogSurvey,
     LogSurveyed,
     message_in,
@@ -196,6 +198,10 @@ class ToyNode:
         match message:
             case LogAppend():
                 self.replica.on_append(node, message, way)
+            case LogStep():
+                self.replica.on_step(node, message)
+            case LogStepped() if self.replication:
+                self.replication.on_stepped(node, message)
             case LogCopy():
                 self.replica.on_copy(node, message, way)
             case LogStatus() if self.replication:

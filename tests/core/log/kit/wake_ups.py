@@ -5,6 +5,10 @@ from operator import attrgetter
 
 import attrs
 
+from cluster.core.log.follower import DELAY_MAX_S, LAG_S
+
+CHECKED_S = LAG_S + 2 * DELAY_MAX_S
+"""The longest wait for the answer to a step."""
 ROUNDING_S = 0.002
 """The end of a backup is computed from a wall clock in whole milliseconds."""
 
@@ -20,6 +24,9 @@ def run_and_check(core, run=None):
     A flow may then ask for a later time than before, since an early wake-up does no harm.
     """
     parts = run(core) if run else core.run()
+    if _checks_of(core):  # any wake-up would make the leader's flow continue the check
+        assert core.scheduler.wake_at <= core.scheduler.now + CHECKED_S, "nothing times a check"
+        return parts
     work, times = _work_of(core), _times_of(core)
     core.scheduler.nudge_all()
     core.scheduler.run()
@@ -34,6 +41,12 @@ def run_and_check(core, run=None):
         late = [each for each in late if each != "LogReplica._maintain"]
     assert not late, f"a lost wake-up: {late} would have slept too long"
     return parts
+
+
+def _checks_of(core):
+    """Return the checks of lone reads that are under way."""
+    replications = [core._replication(each) for each in getattr(core, "used", ())]
+    return [each.check for each in replications if each and each.check]
 
 
 def _work_of(core):

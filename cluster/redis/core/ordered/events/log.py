@@ -16,6 +16,7 @@ class KeyEventLog:
 
     Attributes:
         is_on: whether the setting asks for any.
+        notes_misses: whether it asks for those of reads that find no key.
         size_bytes: of the events since the last `take`. It serves as a mark for `undo`.
     """
 
@@ -25,7 +26,7 @@ class KeyEventLog:
         self._events: list[KeyEvent] = []
         self._kept_bytes = 0
         """Less than `size_bytes` if events were dropped."""
-        self.is_on = False
+        self.is_on = self.notes_misses = False
         self.size_bytes = 0
 
     def follow(self, setting: EventSetting) -> None:
@@ -33,6 +34,7 @@ class KeyEventLog:
         self._setting = setting
         self._channels = "".join(each for each in (BY_KEY, BY_EVENT) if each in setting)
         self.is_on = is_on(setting)
+        self.notes_misses = self.is_on and "m" in setting
 
     def add(self, letter: str, name: str, key: bytes) -> None:
         """Add an event, if the class with this letter is wanted."""
