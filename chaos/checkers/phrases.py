@@ -63,5 +63,4 @@ def done(operation: Operation) -> str:
 def contradiction(property_: str, text: str, *transactions: RecordedTransaction) -> Violation:
     """Return a violation that these transactions show."""
     shown = sorted(dict.fromkeys(transactions), key=lambda one: one.number)
-    lines = tuple(map(str, shown))
-    return Violation(property_, f"{text}.", at_s=shown[-1].invoke_s, transactions=lines)
+    return Violation(property_, f"{text}.", at_s=shown[-1].invoke_s, transactions=tuple(shown))

@@ -10,6 +10,7 @@ from typing import Final
 import attrs
 
 from chaos.history.operations import WRITERS, Action, Operation, OperationOutcome
+from chaos.history.transactions import RecordedTransaction
 
 LINEARIZABLE: Final = "linearizable"
 REGULAR_READS: Final = "regular reads"
@@ -175,7 +176,7 @@ class Violation:
         key: the key concerned, if any.
         at_s: the moment to look at, in seconds since the start of the run.
         operations: the few that contradict each other, in order of invocation.
-        transactions: the same for an ordered database, each as a line of text.
+        transactions: the same for an ordered database.
         nodes: the nodes concerned, if any.
         undecided: whether the check only ran out of its budget. That is no pass.
     """
@@ -187,7 +188,7 @@ class Violation:
     operations: tuple[Operation, ...] = ()
     nodes: tuple[str, ...] = ()
     undecided: bool = False
-    transactions: tuple[str, ...] = ()
+    transactions: tuple[RecordedTransaction, ...] = attrs.field(default=(), eq=str)
 
     @classmethod
     def by(
@@ -198,8 +199,8 @@ class Violation:
 
     @builtins.property  # the plain name is a field here
     def chains(self) -> tuple[int, ...]:
-        """The known trace ids of the operations, each once."""
-        chains = (operation.chain for operation in self.operations)
+        """The known trace ids of the operations and transactions, each once."""
+        chains = [x.chain for x in self.operations] + [x.chain for x in self.transactions]
         return tuple(dict.fromkeys(chain for chain in chains if chain))
 
     def timeline(self, width: int = 72) -> str:
@@ -215,7 +216,7 @@ class Violation:
             hexadecimal. Without operations, a line for each transaction.
         """
         if not self.operations:
-            return "\n".join(self.transactions)
+            return "\n".join(map(str, self.transactions))
         begin_s = min(operation.invoke_s for operation in self.operations)
         end_s = max(operation.complete_s for operation in self.operations)
         names = [_name(operation) for operation in self.operations]

@@ -134,8 +134,12 @@ function nameOf(operation) {
   return operation.method || operation.action;
 }
 
+const isTransaction = (operation) => operation.keys !== null;
+const keysOf = (operation) => operation.keys ?? [operation.key];
+
 /** "c1 set v12", the shortest words for an operation. */
 function phrase(operation) {
+  if (isTransaction(operation)) return operation.value;
   if (operation.key_count > 1) return `${operation.method} of ${plural(operation.key_count, "key")}`;
   if (operation.method) return operation.method; // its value is not recorded
   if (operation.action === "get") {
@@ -145,15 +149,24 @@ function phrase(operation) {
   return operation.value === null ? operation.action : `${operation.action} ${operation.value}`;
 }
 
+/** Operations as a table, with all of their text. */
+function operationList(list, caption) {
+  const time = (at_s) => (at_s === null ? "never" : seconds(at_s, 0.01));
+  const row = (each) => [time(each.invoke_s), time(each.complete_s), each.client, phrase(each),
+    keysOf(each).join(", "), each.error || each.outcome, each.chain];
+  return table(["From", "Until", "Client", "Operation", "Key", "Outcome", "Chain"], list.map(row), caption);
+}
+
 /** All fields of an operation, in words. */
 function operationFacts(operation) {
   const end = operation.complete_s === null ? "never" : seconds(operation.complete_s, 0.01);
   const took = operation.complete_s === null ? ""
     : ` (${milliseconds(operation.complete_s - operation.invoke_s)})`;
   return [
-    ["operation", `${operation.number} of ${operation.client}`],
+    [isTransaction(operation) ? "transaction" : "operation",
+      `${Math.abs(operation.number)} of ${operation.client}`],
     ["what", `${phrase(operation)}`],
-    ["key", operation.key],
+    ["key", keysOf(operation).join(", ")],
     ["outcome", operation.outcome],
     ["error", operation.error],
     ["level", operation.level],

@@ -23,6 +23,7 @@ from chaos.report.selection import (
     thinned,
 )
 from chaos.report.summary import activity, finite, latency_rows, member_spans
+from chaos.report.transactions import DrawnTransaction, drawn
 from chaos.world.settling import NOT_LOOKED_AT, skipped_checks
 from chaos.world.traces import KEPT
 
@@ -37,6 +38,9 @@ CHAINS_MAX: Final = 100
 """Most chains of one frame that are shown; a batch has about as many."""
 TEXT_MAX: Final = 200
 """Most characters of a key, a value or any other text of a row; longer ones are visibly cut."""
+STEPS_TEXT_MAX: Final = 600
+KEYS_MAX: Final = 20
+"""Most characters of the steps of a transaction, and most of its keys by which it can be found."""
 LONG_TEXT_MAX: Final = 4_000
 """Most characters of a sentence: a violation, the error of the run, its command."""
 
@@ -58,6 +62,7 @@ OPERATION_FIELDS: Final = (
     "final",
     "method",
     "key_count",
+    "keys",
 )
 FLOW_FIELDS: Final = ("at_s", "source", "target", "types", "size_bytes", "lost", "chains")
 
@@ -67,7 +72,8 @@ def page_data(run: Run, notes: Sequence[str] = ()) -> dict[str, Any]:
     chosen = choose_violations(run.violations, VIOLATIONS_MAX)
     violations = [_with_few_operations(each) for each in chosen]
     all_operations = sorted(
-        [*run.history.operations, *run.own_calls], key=lambda each: each.invoke_s
+        [*run.history.operations, *run.own_calls, *map(drawn, run.transactions)],
+        key=lambda each: each.invoke_s,
     )
     operations = choose_operations(all_operations, violations)
     all_events = [each for each in run.events if not each.text.startswith(NOT_LOOKED_AT)]
@@ -118,14 +124,16 @@ def _head(run: Run) -> dict[str, Any]:
         "trace_program": run.trace_program,
         "trace_files": f"{shlex.quote(run.trace_dir or 'TRACES')}/*.trace",
         "forgotten_calls": max(0, sum(run.calls.values()) - KEPT) if run.own_calls else 0,
+        "transactions": len(run.transactions),
         "faults": len(run.faults),
         "skipped": [_cut(each) for each in skipped_checks(run)[:SKIPPED_MAX]],
     }
 
 
 def _with_few_operations(violation: Violation) -> Violation:
-    few = thinned(violation.operations, VIOLATION_OPERATIONS_MAX)
-    return attrs.evolve(violation, operations=tuple(few))
+    operations = [*violation.operations, *map(drawn, violation.transactions)]
+    few = thinned(operations, VIOLATION_OPERATIONS_MAX)
+    return attrs.evolve(violation, operations=tuple(few), transactions=())
 
 
 def _violation(violation: Violation) -> dict[str, Any]:
@@ -142,12 +150,13 @@ def _violation(violation: Violation) -> dict[str, Any]:
 
 
 def _operation(each: Operation) -> list[Any]:
+    keys = each.keys if isinstance(each, DrawnTransaction) else None
     return [
         each.number,
         each.client,
         each.action.value,
         _cut(each.key),
-        None if each.value is None else _cut(each.value),
+        None if each.value is None else _cut(each.value, STEPS_TEXT_MAX if keys else TEXT_MAX),
         finite(each.invoke_s),
         finite(each.complete_s) if math.isfinite(each.complete_s) else None,
         each.outcome.value,
@@ -160,6 +169,7 @@ def _operation(each: Operation) -> list[Any]:
         each.final,
         each.method if isinstance(each, OwnCall) else "",
         each.key_count if isinstance(each, OwnCall) else 1,
+        keys and [*map(_cut, keys[:KEYS_MAX])],
     ]
 
 

@@ -51,8 +51,9 @@ function showMessagesOfChain(operation) {
   const own = flows.filter((flow) => flow.chains.includes(operation.chain));
   const ends = own.map((flow) => flow.at_s);
   const until = Math.max(operation.complete_s || operation.invoke_s, ...ends);
-  see({ words: `operation ${operation.number}`, from: operation.invoke_s - 0.001,
-    until: until + 0.001, chains: [operation.chain] });
+  const words = isTransaction(operation) ? `T${-operation.number}` : `operation ${operation.number}`;
+  const chains = isTransaction(operation) ? [] : [operation.chain]; // a batch carries no chains
+  see({ words, from: operation.invoke_s - 0.001, until: until + 0.001, chains });
   document.getElementById("messages").scrollIntoView();
 }
 

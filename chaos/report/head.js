@@ -14,9 +14,12 @@ const VERDICTS = {
 function drawHead() {
   const head = data.head;
   const [level, headline] = VERDICTS[head.verdict];
+  const others = data.whole.operations - head.transactions;
   const figures = [head.scenario, `seed ${head.seed}`, plural(head.nodes, "node"),
     `${head.duration_s.toFixed(1)} ${head.simulated ? "virtual" : "real"} seconds`,
-    plural(data.whole.operations, "operation"), plural(head.faults, "fault")];
+    (others || !head.transactions) && plural(others, "operation"),
+    head.transactions && plural(head.transactions, "transaction"),
+    plural(head.faults, "fault")].filter(Boolean);
   fill(document.getElementById("summary"), { class: level }, [
     el("strong", { class: "verdict" }, head.verdict.toUpperCase()),
     figures.map((words) => el("span", {}, words))]);

@@ -7,13 +7,15 @@ const ROWS_MAX = 40;
 function operationRows() {
   const rows = new Map();
   for (const each of chosenOperations()) {
-    const name = each[view.rows];
-    if (!rows.has(name)) rows.set(name, []);
-    rows.get(name).push(each);
+    const keys = view.key ? [view.key] : keysOf(each);
+    for (const name of view.rows === "key" ? keys : [each.client]) {
+      if (!rows.has(name)) rows.set(name, []);
+      rows.get(name).push(each);
+    }
   }
   const names = [...rows.keys()].sort(byName);
   return preferred(names, rows).map((name) =>
-    ({ name, all: rows.get(name).length, ...inLanes(rows.get(name).filter(inSight)) }));
+    ({ name, all: rows.get(name), ...inLanes(rows.get(name).filter(inSight)) }));
 }
 
 /** If there are too many rows: those with accused operations, then the first ones. */

@@ -43,14 +43,14 @@ function choice(label, field, options) {
 }
 
 function controls() {
-  const names = (field) => [...new Set(operations.map((each) => each[field]))].sort(byName);
-  const any = (field) => [["", "all"], ...names(field).map((name) => [name, name])];
+  const names = (of) => [...new Set(operations.flatMap(of))].sort(byName);
+  const any = (of) => [["", "all"], ...names(of).map((name) => [name, name])];
   const button = (words, label, act) =>
     el("button", { type: "button", "aria-label": label, title: label, onclick: act }, words);
   return el("div", { class: "controls" },
     choice("rows", "rows", [["client", "per client"], ["key", "per key"]]),
-    choice("client", "client", any("client")),
-    choice("key", "key", any("key")),
+    choice("client", "client", any((each) => each.client)),
+    choice("key", "key", any(keysOf)),
     choice("outcome", "outcome", [["", "all"], ...["ok", "failed", "unknown"].map((w) => [w, w])]),
     el("span", { class: "buttons" },
       button("◀", "earlier", () => pan(-0.5)), button("▶", "later", () => pan(0.5)),
@@ -89,15 +89,11 @@ function drawDetails() {
 /** The operations of the picture as a list: most are too short for their order to be seen there. */
 function drawInOrder() {
   const shown = chosenOperations().filter(inSight);
-  const time = (at_s) => (at_s === null ? "never" : seconds(at_s, 0.01));
-  const row = (each) => [time(each.invoke_s), time(each.complete_s), each.client, phrase(each),
-    each.key, each.error || each.outcome, each.chain];
   const caption = shown.length > LISTED_MAX
     ? `The first ${LISTED_MAX} of ${plural(shown.length, "operation")} in the picture: choose a key, or zoom in.`
     : "The operations in the picture, in the order of their start.";
-  const columns = ["From", "Until", "Client", "Operation", "Key", "Outcome", "Chain"];
   document.getElementById("in-order").replaceChildren(
-    shown.length ? table(columns, shown.slice(0, LISTED_MAX).map(row), caption) : "");
+    shown.length ? operationList(shown.slice(0, LISTED_MAX), caption) : "");
 }
 
 /* ---- pointer and keys ---- */

@@ -220,7 +220,7 @@ function drawState(pen, name, [from_s, until_s, state]) {
 /** The operations, a row each client or key. */
 function drawHistory(pen) {
   const rows = operationRows();
-  const chosen = rows.reduce((sum, row) => sum + row.all, 0);
+  const chosen = new Set(rows.flatMap((row) => row.all)).size;
   pen.title(`operations by ${view.rows}`);
   drawOperations(pen, rows);
   const all = chosenOperations();

@@ -73,7 +73,7 @@ function storyOf(violation) {
 /** Operations that pass the filters, in order of time. */
 function chosenOperations() {
   return operations.filter((each) =>
-    (!view.key || each.key === view.key) &&
+    (!view.key || keysOf(each).includes(view.key)) &&
     (!view.client || each.client === view.client) &&
     (!view.outcome || each.outcome === view.outcome));
 }

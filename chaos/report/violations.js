@@ -38,6 +38,7 @@ function violationCard(violation, place) {
       ` ${violation.property}${violation.undecided ? " (undecided)" : ""} `, el("small", {}, where)),
     el("p", {}, violation.text),
     few.length ? miniature(violation, few, show) : "",
+    few.some(isTransaction) ? operationList(few) : "",
     el("p", {}, el("button", { type: "button", onclick: show }, "show on the timeline"), " ",
       flows.length ? el("button", { type: "button", onclick: () => showMessagesOf(place) }, "show the messages") : ""),
     chainCommands(violation));

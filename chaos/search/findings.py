@@ -70,8 +70,8 @@ class SearchFinding:
                 yield f"{indent}{each.library}: {each.library_source}"
             if each.call:
                 yield f"{indent}{each.call} -> {each.result or 'unfinished'}"
-        is_applications = self.result.run.verdict in (Verdict.FAILED, Verdict.NOT_LIVE)
-        if is_applications and (rows := conflicts(self.result.points, faults)):
+        has_failed = self.result.run.verdict is Verdict.FAILED
+        if has_failed and (rows := conflicts(self.result.points, faults)):
             is_redis = any(point.execution for _, point in self.result.points)
             order = "execution at the server" if is_redis else "completion"
             yield from (f"conflicting calls, in order of {order}", *rows)

@@ -220,3 +220,42 @@ def test_every_event_is_drawn_whatever_its_kind_and_however_many_coincide(page, 
     (tmp_path / "report.html").write_text(render(run), encoding="utf-8")
     page.goto((tmp_path / "report.html").as_uri())
     assert page.locator(".big rect.fault").count() == len(events)
+
+
+LOST_COMMITS = """
+OPTIONS = {"resp": "0.0.0.0:6379", "memory_only": True}
+
+async def scenario(world):
+    async with world.transactions(rate=15, clients=3):
+        await world.sleep(2)
+        for node in await world.power_cut():
+            await world.restart(node)
+        await world.sleep(4)
+    world.check_all()
+"""
+
+
+def test_transactions_are_drawn_and_a_violation_shows_those_that_it_cites(page, tmp_path):
+    (tmp_path / "lost.py").write_text(LOST_COMMITS)
+    line = ["run", tmp_path / "lost.py", "--trace", tmp_path, "--report", tmp_path / "lost.html"]
+    assert main([*map(str, line)]) == 1
+    page.goto((tmp_path / "lost.html").as_uri())
+    summary = page.inner_text("#summary")
+    assert re.search(r"[1-9]\d+ transactions", summary)
+    assert "operation" not in summary
+
+    card = page.locator("#violation-1")
+    cited = set(re.findall(r"T\d+", card.locator("> p").first.inner_text()))
+    rows = [row.split("\t") for row in card.locator("tbody tr").all_inner_texts()]
+    assert cited
+    assert cited <= {row[3].partition(":")[0] for row in rows}
+    page.locator(".big .accused").first.wait_for()
+
+    # A transaction is found by each of its keys.
+    *_, key = rows[0][4].split(", ")
+    for label, value in (("key", key), ("rows", "key")):
+        page.locator(f"#timeline label:text-is('{label}') select").select_option(value)
+    page.evaluate("() => new Promise(requestAnimationFrame)")
+    assert rows[0][3] in page.locator("#in-order").text_content()
+    names = page.locator(".big text.name title").all_text_contents()
+    assert [each for each in names if ":" in each] == [key]

@@ -77,6 +77,7 @@ def test_an_operation_keeps_all_its_fields():
     assert row == {
         "method": "",
         "key_count": 1,
+        "keys": None,
         "number": 1,
         "client": "c1",
         "action": "set",

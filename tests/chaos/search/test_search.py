@@ -8,6 +8,7 @@ import signal
 import time
 from contextlib import suppress
 
+import attrs
 import pytest
 
 from chaos.__main__ import main
@@ -267,6 +268,9 @@ def test_a_report_shows_the_library_and_the_conflicting_calls(tmp_path):
     assert (fault.call, fault.result) == ("set 'likes' = 1", "ok")
     row = r"s  (c\d)  (.*?)  \(\S*test_search.py:\d+(?: via likes.py:(\d))?\)"
     calls = re.findall(row, "\n".join(finding.lines()))
+    not_live = attrs.evolve(finding.result.run, verdict=Verdict.NOT_LIVE)
+    stuck = attrs.evolve(finding, result=attrs.evolve(finding.result, run=not_live))
+    assert not re.findall(row, "\n".join(stuck.lines())), "calls do not explain a run that hangs"
     assert calls == [
         ("c1", "get 'likes' -> nothing", "2"),
         ("c2", "get 'likes' -> nothing", "2"),
