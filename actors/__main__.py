@@ -108,7 +108,8 @@ def _lines(
         streams = [*streams, story_view.ends_of(boots_in(args.files), wanted)]
         vocabulary = combined([*(each.header.vocabulary for each in readers), story_view.ENDS])
         episodes = story_view.episodes_in(merged(streams), vocabulary)
-        story = story_view.gather(episodes, vocabulary, args.story, args.since, args.until)
+        period, is_brief = (args.since, args.until), not (args.all or args.json)
+        story = story_view.gather(episodes, vocabulary, args.story, *period, is_brief=is_brief)
         return story_view.as_json_lines(story) if args.json else story_view.table(story)
     streams = list(map(wanted.in_period, streams))
     chain = wanted.chain or 0

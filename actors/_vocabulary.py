@@ -83,6 +83,7 @@ class Vocabulary:
         own_requests: The ends of requests that no client sent, which are not listed as calls.
         idle_waits: The waits that a caller asks for, so that they do not make its call slow.
         contention_waits: Those which show that all earlier attempts lost to competing calls.
+        queue_waits: Those whose outcome, if any, is the trace id of the work that was ahead.
         resource_waits: Those for a resource of the node, which its other calls may wait for too.
         objections: The outcomes with which a peer rejects a request.
         refusals: The outcomes of calls that were refused because nodes were unreachable.
@@ -90,6 +91,7 @@ class Vocabulary:
         lock_suffixes: Appended to a key, these give the keys of its locks.
         key_prefixes: Prefixes of recorded keys, each with one of `key_aliases`, which people use.
         omissions: The decisions whose amount counts failed calls that have no record.
+        routine: The decisions of routine repair, which the story omits by default.
     """
 
     terms: Mapping[str, Term] = attrs.field(factory=dict)
@@ -101,12 +103,14 @@ class Vocabulary:
     own_requests: tuple[str, ...] = attrs.field(default=(), converter=_names)
     idle_waits: tuple[str, ...] = attrs.field(default=(), converter=_names)
     contention_waits: tuple[str, ...] = attrs.field(default=(), converter=_names)
+    queue_waits: tuple[str, ...] = attrs.field(default=(), converter=_names)
     resource_waits: tuple[str, ...] = attrs.field(default=(), converter=_names)
     objections: tuple[str, ...] = attrs.field(default=(), converter=_names)
     refusals: tuple[str, ...] = attrs.field(default=(), converter=_names)
     bulk_deletes: tuple[str, ...] = attrs.field(default=(), converter=_names)
     lock_suffixes: tuple[str, ...] = attrs.field(default=(), converter=_names)
     omissions: tuple[str, ...] = attrs.field(default=(), converter=_names)
+    routine: tuple[str, ...] = attrs.field(default=(), converter=_names)
     key_prefixes: tuple[str, ...] = attrs.field(default=(), converter=_names)
     key_aliases: tuple[str, ...] = attrs.field(default=(), converter=_names)
 

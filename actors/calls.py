@@ -11,6 +11,7 @@ from actors._calls.search import memory_as_source as memory_as_source
 from actors._calls.search import records_of as records_of
 from actors._calls.search import with_silences as with_silences
 from actors._calls.structure import CallStructure as CallStructure
+from actors._episodes import STALL as STALL
 from actors._episodes import Episode as Episode
 from actors._episodes import story_outcome as story_outcome
 from actors._fields import REASON as REASON

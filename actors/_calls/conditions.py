@@ -26,6 +26,7 @@ class Blame(NamedTuple):
     """What a call waited for at some moment, and why.
 
     `frame` is a frame that a fault dropped, and `fault` the outcome of the fault that `why` names.
+    `through` is the work ahead of the call, if it was that work which waited.
     """
 
     cause: Cause
@@ -35,6 +36,7 @@ class Blame(NamedTuple):
     frame: CallEvent | None = None
     fault: str = ""
     is_location_only: bool = False
+    through: str = ""
 
     @classmethod
     def on(cls, place: str, cause: Cause, why: str) -> "Blame":

@@ -169,7 +169,8 @@ def _part_text(part: tuple[Blame, ...], took_s: float, lost_frames: set[Blame]) 
         if took_s >= QUICK_S and blames[0].is_location_only:
             reason += f" {UNKNOWN}"
         causes.append(f"{whom}: {reason}" if why else whom)
-    return f"{milliseconds(took_s)} for {', and for '.join(causes)}"
+    through = f"{part[0].through}, which waited for " if all(x.through for x in part) else ""
+    return f"{milliseconds(took_s)} for {through}{', and for '.join(causes)}"
 
 
 def _stalls_around(call: CallStructure, end: CallEvent, named: list[Blame]) -> str:
@@ -347,6 +348,15 @@ class _CriticalPath:
             for work in call.works.values()
         }
         self.moments = {at_s for each in call.events for at_s in (each.begin_s, each.end_s)}
+        self._ahead: dict[CallEvent, tuple[_CriticalPath, PlaceWork, float]] = {}
+        """By wait: the path of the work ahead, its start, and the offset of its times."""
+        for wait, other in call.ahead.items():
+            if other.roots:
+                work = other.works.get((other.chain, wait.place), other.roots[0])
+                offset_s = other.shifts.get(work.place, 0.0) - call.shifts.get(work.place, 0.0)
+                path = _CriticalPath(other, wait.end_s + offset_s)
+                self._ahead[wait] = path, work, offset_s
+                self.moments |= {x - offset_s for x in path.moments if _covers(wait, x - offset_s)}
 
     def at_work(self, work: PlaceWork, at_s: float, seen: set[PlaceWork]) -> list[Blame]:
         """Return what a place was waiting for at `at_s`, and why. Work in `seen` is skipped."""
@@ -396,7 +406,8 @@ class _CriticalPath:
             )
             term = self._vocabulary.term(reason)
             cause = Cause.FAULT if faults else term.cause
-            return [Blame(cause, (work.place,), term.text(work.place) + faults)]
+            own = Blame(cause, (work.place,), term.text(work.place) + faults)
+            return self._of_work_ahead(leg.wait, at_s) or [own]
         blames = []
         for exchange in leg.exchanges:
             # While the answer is in transit, work on a duplicate request does not delay the call.
@@ -417,6 +428,16 @@ class _CriticalPath:
                 return [self._blame_wait(wait)]
         busy = self._conditions.busy(work.place, leg.begin_s, leg.end_s)
         return [busy or _without_request(work, at_s, self._vocabulary)]
+
+    def _of_work_ahead(self, wait: CallEvent, at_s: float) -> list[Blame]:
+        """Return the known causes that delayed the work for which a call was queued."""
+        if wait not in self._ahead:
+            return []
+        path, work, offset_s = self._ahead[wait]
+        name = self._vocabulary.term(wait.record.type).text(wait.place)
+        blames = path.at_work(work, at_s + offset_s, set())
+        known = (x for x in blames if x.cause is not Cause.UNKNOWN and x.whom != name)
+        return [each._replace(through=name) for each in known]
 
     def _blame_wait(self, wait: CallEvent) -> Blame:
         term = self._vocabulary.term(wait.record.type)

@@ -114,6 +114,8 @@ class CallStructure:
         size_bytes: The size of the values in its requests or answers; 0 unless they were large.
         exchanges: The exchanges of all places.
         decisions: The decisions that nodes made about the call, which did not wait for them.
+        shifts: By clock, the seconds that were added to its times.
+        ahead: The work that its long waits name in their `outcome`, if that was looked up.
     """
 
     def __init__(self, chain: int, records: CallRecords) -> None:
@@ -139,6 +141,8 @@ class CallStructure:
             CallEvent.of(it) for it in records.entries if it[RECORD][KIND] == "decision"
         ]
         self.size_bytes = 0
+        self.shifts: dict[str, float] = {}
+        self.ahead: dict[CallEvent, CallStructure] = {}
         self.roots: list[PlaceWork] = []
         self.works: dict[tuple[int, str], PlaceWork] = {}
         self._answers: dict[tuple[int, str, str], list[CallEvent]] = defaultdict(list)
@@ -248,7 +252,7 @@ class CallStructure:
             elif first.peer not in shifts:
                 least_s, most_s = self._shift_bounds(first.peer, shifts)
                 shifts[first.peer] = max(least_s, min(usual_s, most_s))
-        shifts = unrecorded | shifts
+        self.shifts = shifts = unrecorded | shifts
         for event in {*self.events, *self.decisions, *(each.sends[0] for each in self.exchanges)}:
             event.begin_s += shifts.get(event.clock, 0.0)
             event.end_s += shifts.get(event.clock, 0.0)

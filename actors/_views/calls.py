@@ -9,18 +9,20 @@ from typing import Any, Final, NamedTuple
 import attrs
 
 from actors._calls.conditions import milliseconds
-from actors._calls.explanation import explain, explanation_of, fault_text
+from actors._calls.explanation import QUICK_S, explain, explanation_of, fault_text
 from actors._calls.search import Source, records_of, span_of, worst_calls
 from actors._calls.structure import CallEvent, CallStructure, PeerExchange, PlaceWork
 from actors._episodes import episode_of
 from actors._fields import ACTOR, BYTES, CHAIN_ID, KIND, OUTCOME, TOOK, TYPE
 from actors._trace_files.entries import RECORD, Entry, Filter
+from actors._trace_files.ids import ids_of
 from actors._trace_files.writer import DROPPED
 from actors._views.lines import aligned, as_json, printable, time_text
 from actors._views.mermaid import Diagram
 from actors._views.sequence import ANSWERED, HANDLED, LOST
 from actors._vocabulary import Vocabulary
 
+AHEAD_MAX: Final = 3  # a call may queue at its node and at the leader, behind one that did too
 CALLS_AT_ONCE: Final = 100  # calls whose records are held in memory at a time
 INCIDENTS_MAX: Final = 5
 HEADINGS: Final = ("ms", "since", "caller", "call", "outcome", "chain", "key", "why")
@@ -34,12 +36,27 @@ class _ShownStep(NamedTuple):
     arrow: tuple[str, str, str] | None = None  # source, style, target; "" is the client
 
 
-def calls_in(source: Source, chains: Iterable[int]) -> Iterator[CallStructure]:
-    """Yield the reconstructed call for each trace id."""
+def calls_in(
+    source: Source, chains: Iterable[int], ahead_max: int = AHEAD_MAX
+) -> Iterator[CallStructure]:
+    """Yield the reconstructed call for each trace id, with `ahead_max` levels of work ahead."""
     wanted = list(chains)
     for start in range(0, len(wanted), CALLS_AT_ONCE):
-        for chain, records in records_of(source, wanted[start : start + CALLS_AT_ONCE]).items():
-            yield CallStructure(chain, records)
+        found = records_of(source, wanted[start : start + CALLS_AT_ONCE])
+        calls = [CallStructure(chain, records) for chain, records in found.items()]
+        links = [(call, *link) for call in calls for link in _queue_waits(call) if ahead_max]
+        ids = dict.fromkeys(chain for _, _, chain in links)
+        ahead = {each.chain: each for each in calls_in(source, ids, ahead_max - 1)}
+        for call, wait, chain in links:
+            call.ahead[wait] = ahead[chain]
+        yield from calls
+
+
+def _queue_waits(call: CallStructure) -> Iterator[tuple[CallEvent, int]]:
+    """Yield a call's long waits for other work, each with the trace id of that work."""
+    for event in call.events:
+        if event.record.type in call.vocabulary.queue_waits and event.record.took >= QUICK_S:
+            yield from ((event, chain) for chain in ids_of(event.record.outcome)[:1])
 
 
 def _steps(call: CallStructure) -> list[_ShownStep]:

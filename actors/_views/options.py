@@ -59,6 +59,8 @@ def _check_view(parser: argparse.ArgumentParser, args: argparse.Namespace) -> No
     has_period = (args.since, args.until) != (-math.inf, math.inf)
     if has_period and args.chain and (args.tree or args.sequence or args.handlers):
         parser.error("this view shows a whole request: omit --since and --until")
+    if args.all and not args.story:
+        parser.error("--all applies only to --story")
     if args.story and args.chain is not None:
         parser.error("--story is about nodes: for one request, use --tree")
     if args.handlers and (args.actor or args.type or args.node):
@@ -82,12 +84,13 @@ def _parser(name: str) -> argparse.ArgumentParser:
         metavar="PATH",
         help="only this actor and its descendants; a bare name matches on all nodes",
     )
-    add("--type", metavar="T", help="only messages of this type")
+    add("--type", "--message", metavar="T", help="only messages or steps with this name")
     add("--node", metavar="N", help="only this node")
     start = "start of the period: 10m before the last record, 03:10:25 or 2026-05-17T03:10 (UTC)"
     for flag, default, text in (("--since", -math.inf, start), ("--until", math.inf, "its end")):
         add(flag, type=parse_time_or_age, default=default, metavar="TIME", help=text)
     add("--json", action="store_true", help="one JSON object per line")
+    add("--all", action="store_true", help="with --story: also routine repair and each repeat")
     view = parser.add_mutually_exclusive_group().add_argument
     view("--tree", action="store_true", help="one request as a tree; needs --chain")
     view("--sequence", action="store_true", help="one request in Mermaid; needs --chain")

@@ -17,7 +17,7 @@ import attrs
 
 from actors._episodes import STALL, Episode, episode_of, names_text
 from actors._fields import STORY_GAP_S, is_in_story
-from actors._retention.story import KeptStory
+from actors._retention.story import PAUSE_S, KeptStory
 from actors._trace import Kind, TraceRecord
 from actors._trace_files.boots import TracedBoot
 from actors._trace_files.entries import Entry, Filter
@@ -42,10 +42,14 @@ ENDS: Final = Vocabulary(
 
 @attrs.frozen
 class Story:
-    """The last lines of a story, oldest first. `is_cut` says whether earlier lines were omitted."""
+    """The last lines of a story, oldest first.
+
+    `is_cut` says whether earlier lines were omitted, and `routine` counts omitted lines of repair.
+    """
 
     episodes: list[Episode]
     is_cut: bool
+    routine: int = 0
 
 
 class _Lines:
@@ -126,12 +130,15 @@ def gather(
     count: int,
     since_s: float = -math.inf,
     until_s: float = math.inf,
+    *,
+    is_brief: bool = False,
 ) -> Story:
     """Return the last `count` lines between two times. Each node's episodes must be in order.
 
     Each node's repeats are merged first, as in its memory. Episodes are then merged across nodes,
     and finally across peers, but only if they have the same nodes and began at about the same time.
     A line is therefore true for every pair of its nodes and peers.
+    A brief story omits routine repair, and has one line for all repeats of a problem.
     """
     kept = defaultdict[str, KeptStory](lambda: KeptStory(vocabulary, EPISODES_MAX, unmerged_max=0))
     for episode in episodes:
@@ -147,7 +154,47 @@ def gather(
         by_nodes.add(episode)
     lines = list(by_nodes.kept)
     is_cut = by_peers.forgotten > 0 or any(x.dropped_until is not None for x in kept.values())
-    return Story(lines[-count:], is_cut=is_cut or len(lines) > count)
+    routine = 0
+    if is_brief:
+        notable = [each for each in lines if each.code not in vocabulary.routine]
+        routine, lines = len(lines) - len(notable), _without_repeats(notable)
+    shown = sorted(lines[-count:], key=lambda each: each.since_s)
+    return Story(shown, is_cut or len(lines) > count, routine)
+
+
+def _without_repeats(lines: Iterable[Episode]) -> list[Episode]:
+    """Merge the lines of each problem, and order all lines by their latest occurrence.
+
+    Verdicts and injected faults stay apart, because their order explains the other lines.
+    """
+    groups: dict[Hashable, list[Episode]] = {}
+    for number, line in enumerate(lines):
+        key: Hashable = number
+        if line.origin == Kind.PROBLEM or (line.origin == Kind.DECISION and line.amount):
+            key = line.actor, line.code, line.subject, frozenset(line.peers)
+        elif line.origin not in (Kind.DECISION, Kind.FAULT):  # a stall, crash or restart
+            key = _key_of_nodes(line)
+        groups[key] = group = groups.pop(key, [])
+        group.append(line)
+    return [group[0] if len(group) == 1 else _as_one_line(group) for group in groups.values()]
+
+
+def _as_one_line(repeats: Sequence[Episode]) -> Episode:
+    """Merge the lines of one problem. Lines that overlap describe the same occurrences."""
+    line = repeats[0]
+    for each in repeats[1:]:
+        has_returned = each.since_s > line.until_s + PAUSE_S
+        times = line.times + each.times if has_returned else max(line.times, each.times)
+        last_s = each.last_since_s or (each.since_s if has_returned else None)
+        last_s = max(filter(None, (line.last_since_s, last_s)), default=None)
+        line = attrs.evolve(_joined(line, each), times=times, last_since_s=last_s)
+    latest = max(repeats, key=lambda each: each.until_s)
+    detail = latest.detail
+    if line.code == STALL:
+        detail = f"the longest for {max(x.until_s - x.since_s for x in repeats):.1f} s"
+    elif any(each.detail != detail for each in repeats):
+        detail = f"latest, at {names_text(latest.nodes)}: {detail}"
+    return attrs.evolve(line, detail=detail)
 
 
 def episodes_in(entries: Iterable[Entry], vocabulary: Vocabulary) -> Iterator[Episode]:
@@ -199,12 +246,14 @@ def _event_of(episode: Episode) -> Hashable:
 
 def table(story: Story) -> Iterator[str]:
     """Yield the story as a text table, with a notice if it is empty or truncated."""
-    if not story.episodes:
-        yield "no decisions were recorded"
-        return
     if story.is_cut:
         yield "... earlier lines are omitted: see --story N and --until TIME"
-    yield from episode_lines(story.episodes)
+    if story.episodes:
+        yield from episode_lines(story.episodes)
+    if story.routine:
+        yield "... routine repair is omitted: see --all"
+    elif not story.episodes:
+        yield "no decisions were recorded"
 
 
 def episode_lines(episodes: Sequence[Episode]) -> Iterator[str]:

@@ -45,6 +45,8 @@ def add_commands(commands: Commands) -> None:
     text = "start of the period: an age (10m) or a UTC time (03:10, 2026-05-17T03:10)"
     story.add_argument("--since", type=checked(_moment), metavar="TIME", help=text)
     story.add_argument("--until", type=checked(_moment), metavar="TIME", help="end of the period")
+    text = "also show routine repair, and each repeat of a problem, as --json always does"
+    story.add_argument("--all", action="store_true", help=text)
 
 
 def _moment(text: str) -> _Moment:
@@ -65,7 +67,8 @@ async def _story(shell: Shell, arguments: argparse.Namespace) -> int:
     if since_s > until_s:
         raise ConfigError("story: --since is later than --until")
     episodes = [episode for body in bodies for episode in story_episodes(body)]
-    story = gather(episodes, VOCABULARY, arguments.limit, since_s, until_s)
+    is_brief = not (arguments.all or shell.output.as_json)
+    story = gather(episodes, VOCABULARY, arguments.limit, since_s, until_s, is_brief=is_brief)
     # Without a period, only a node that is known to have run before has lost anything.
     ended = {peer for each in episodes if each.code in _ENDS_OF_RUNS for peer in each.peers}
     gaps = {}
@@ -80,6 +83,8 @@ async def _story(shell: Shell, arguments: argparse.Namespace) -> int:
         shell.output.remark(each)
     if story.is_cut:
         shell.output.remark("earlier lines are omitted: see --limit N")
+    if story.routine:
+        shell.output.remark("routine repair is omitted: see --all")
     if shell.output.as_json:
         rows = [each.as_row() for each in story.episodes]
         shell.output.json(
@@ -88,7 +93,7 @@ async def _story(shell: Shell, arguments: argparse.Namespace) -> int:
     elif story.episodes:
         for line in episode_lines(story.episodes):
             shell.output.line(line)
-    elif bodies:
+    elif bodies and not story.routine:
         shell.output.remark("the responding nodes remember no events in this period")
     return DONE if bodies else UNAVAILABLE
 

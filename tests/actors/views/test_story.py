@@ -52,6 +52,7 @@ def test_equal_decisions_share_a_line_until_a_pause(show):
         record(4, "n2", "keeps hints for", "n3", 3),
         record(10, "n2", "keeps hints for", "n3", 4),
         record(11, "n2", "keeps hints for", "n4", 5),
+        flags=["--all"],
     )[1:] == [
         "2023-11-14 UTC",
         "23:59:59.000 5.0 n2,n1 hint_queue keeps hints for n3: 1,005 (1,003 at n2, 2 at n1)",
