@@ -10,8 +10,9 @@ from typing import Final
 
 import attrs
 
-from cluster.management.diagnosis.fault_checks import with_recent_fault
+from cluster.management.diagnosis.fault_checks import in_drill, with_recent_fault
 from cluster.management.diagnosis.findings import Check, Finding
+from cluster.management.diagnosis.load_checks import was_idle_when_refusing
 from cluster.management.diagnosis.situation import Presence, Situation
 from cluster.parsing.values import host_of
 
@@ -65,7 +66,7 @@ def with_causes(situation: Situation, findings: Sequence[Finding]) -> list[Findi
             roots[each.check] = roots.get(each.caused_by, each.caused_by)
     linked = [attrs.evolve(each, caused_by=roots.get(each.check, "")) for each in findings]
     return [  # there is nothing to repair in a drill
-        attrs.evolve(x, advice=problems[x.caused_by].advice)
+        in_drill(situation, x, problems[x.caused_by].advice)
         if x.caused_by == Check.FAULTS
         else with_recent_fault(situation, x)
         for x in linked
@@ -78,6 +79,10 @@ def _fault_rules(situation: Situation, _failures: Sequence[str]) -> Iterator[_Ru
     for fault in situation.faults:
         symptoms = _OF_FAULTS.get(fault["kind"], _OF_NETWORK_FAULTS)
         yield _Rule(Check.FAULTS, symptoms, {*fault["nodes"]}.difference(down))
+    drilled = {node for each in situation.faults for node in each["nodes"]}.difference(down)
+    addresses = {x.member.address for x in situation.survey.statuses if x.member.id in drilled}
+    if all(each.member.address in addresses for each in situation.survey.unreachable):
+        yield _Rule(Check.FAULTS, (Check.TARGETS,))
     lagging = {x["nodes"][0] for x in situation.faults if x["kind"] == "lag"}.difference(down)
     if lagging:  # to its peers, a node that lags looks cut off or far away
         yield _Rule(Check.FAULTS, (Check.MEMBERS,), lagging)
@@ -146,9 +151,9 @@ def _load_rules(situation: Situation, failures: Sequence[str]) -> Iterator[_Rule
     flooded = [each.id for each in situation.nodes if each.is_flooded]
     yield _Rule(Check.LARGE_WRITES, (Check.HEADROOM, Check.REFUSALS, Check.PACE), flooded)
     yield _Rule(Check.CPU, (Check.MEMBERS, Check.PACE), [*current, *on_busy_hosts])
-    yield _Rule(
-        Check.CPU, (Check.PROBES, Check.REFUSALS, Check.HEADROOM), [*recent, *on_busy_hosts]
-    )
+    yield _Rule(Check.CPU, (Check.PROBES, Check.HEADROOM), [*recent, *on_busy_hosts])
+    idle = {x.id for x in situation.nodes if was_idle_when_refusing(x)}
+    yield _Rule(Check.CPU, (Check.REFUSALS,), {*recent, *on_busy_hosts} - idle)
     if recent:  # a slow node also suspects healthy ones, and makes their requests time out
         yield _Rule(Check.CPU, (Check.SUSPICIONS, *failures))
     stalling = {each.id for each in situation.stalling}

@@ -75,12 +75,7 @@ def _refusals(situation: Situation) -> Finding:
         headline = "Overloaded nodes refused requests a few minutes ago"
     advice = for_load(situation, shed)
     shedding = [each for each in situation.nodes if each.id in shed]
-    if all(
-        x.busy is not None and x.busy < BUSY_SHARE / 2
-        for each in shedding
-        for x in each.samples
-        if x.shed
-    ):
+    if all(map(was_idle_when_refusing, shedding)):
         advice = "these nodes were mostly idle: look for bursts, pauses and stuck actors"
     window = RECENT if shed_lately else SAMPLES_MAX
     pauses_s = {each.id: _pause_before_refusals_s(each.samples[-window - 1 :]) for each in shedding}
@@ -100,6 +95,11 @@ def _refusals(situation: Situation) -> Finding:
         passed="No node is overloaded",
         is_warning=is_over or not shed_lately,
     ).about(shed)
+
+
+def was_idle_when_refusing(node: NodeAnswers) -> bool:
+    """Whether a node had CPU time to spare whenever it refused requests."""
+    return all(x.busy is not None and x.busy < BUSY_SHARE / 2 for x in node.samples if x.shed)
 
 
 def _pause_before_refusals_s(samples: Sequence[Sample]) -> float:
