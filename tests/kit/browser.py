@@ -29,21 +29,32 @@ PATIENCE_MS = 60_000
 
 
 class Browser:
-    """A running Chromium whose pages begin at one URL. `faults` collects their errors."""
+    """A running Chromium whose pages begin at one URL. `faults` collects their errors.
+
+    `questions` collects the pages that have asked before they were left; the answer is yes.
+    """
 
     def __init__(self, chromium, url):
         self.chromium = chromium
         self.url = url
         self.faults = []
+        self.questions = []
 
     def page(self, **options):
         page = self.chromium.new_context(**options).new_page()
         page.set_default_timeout(PATIENCE_MS)
         page.on("pageerror", lambda error: self.faults.append(str(error)))
         page.on("console", self.hear)
-        page.on("dialog", lambda dialog: self.faults.append(dialog.message))
+        page.on("dialog", self.answer)
         page.goto(self.url)
         return page
+
+    def answer(self, dialog):
+        if dialog.type == "beforeunload":
+            self.questions.append(dialog.page.url)
+            dialog.accept()
+        else:
+            self.faults.append(dialog.message)
 
     def hear(self, said):
         """Record an error of the console, unless it is a refused request, which the page shows."""

@@ -345,7 +345,12 @@ ENDPOINTS: Final = (
     Endpoint(
         "/v1/browse/value",
         "For the console: a value in readable and editable forms.",
-        parameters=(*_IN_DATABASE, Parameter("start", "the members to skip", "integer")),
+        parameters=(
+            *_IN_DATABASE,
+            Parameter("start", "the members to skip", "integer"),
+            Parameter("cursor", "for the next page: the `following` of a page"),
+            Parameter("before", "for the previous page: the `cursor` of a page"),
+        ),
         failures=(400, 404, 503),
     ),
     Endpoint(

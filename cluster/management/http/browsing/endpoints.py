@@ -27,7 +27,7 @@ from cluster.management.http.batch_endpoints import READ_BYTES_MAX, BatchEndpoin
 from cluster.management.http.browsing.databases import BrowsedDatabases
 from cluster.management.http.browsing.ordered import (
     BrowsedOrdered,
-    content_of_piece,
+    content_of_page,
     summary_of_piece,
 )
 from cluster.management.http.browsing.readable import (
@@ -40,6 +40,8 @@ from cluster.management.http.data_endpoints import TTL_S_MIN, DataEndpoints, ttl
 from cluster.management.http.in_flight import Page
 from cluster.management.http.request import arguments_of, query_of
 from cluster.redis.core.ordered.pieces import KeyPiece, name_of
+from cluster.redis.core.ordered.snapshots import PagePlace
+from cluster.redis.topics.reading import cursor_in
 
 DESCRIBE_PATH: Final = "/v1/browse/describe"
 CHANGE_PATH: Final = "/v1/browse/change"
@@ -108,21 +110,23 @@ class BrowsingEndpoints:
     async def _value(self, request: Request) -> Response:
         """Answer with a value as people read it."""
         given = Arguments("value", query_of(request))
-        given.allow("database", "key", "key_b64", "start")
+        given.allow("database", "key", "key_b64", "start", "cursor", "before")
         start = given.whole("start", default=0, low=0, high=NUMBER_MAX)
+        before = cursor_in(given.text("before"))
+        place = PagePlace(start, before or cursor_in(given.text("cursor")), is_before=bool(before))
         key = self._key(request, given, given.raw("key"))
         if (database := self._database(given)) in ORDERED:
-            found = await self._ordered.piece(database, given.raw("key"), start)
+            found = await self._ordered.members(database, given.raw("key"), place)
             if found is None:
                 raise _absent()
-            piece, size = found
-            fixed = size | {"is_ordered": True, "may_change": False}
-            return JSONResponse(self._piece_summary(piece) | content_of_piece(piece) | fixed)
+            page, size = found
+            fixed = size | {"is_ordered": True, "may_change": False, "at_ms": self._wall_ms()}
+            return JSONResponse(self._piece_summary(page.piece) | content_of_page(page) | fixed)
         record = await self._record(key)
         return JSONResponse(
             {
                 **self._summary(key, record),
-                **content_of(record, start),
+                **content_of(record, place),
                 "stamp": stamp_text(rec.value_stamp_of(record)),
                 "written_ms": Stamp(rec.value_stamp_of(record)).wall_ms,
                 "stored_key": text_or_b64(key),

@@ -11,7 +11,7 @@ from cluster.management.http.browsing.readable import SHOWN_BYTES_MAX, content_o
 from cluster.management.http.key_patterns import matching
 from cluster.redis.core.ordered.inspecting import Query
 from cluster.redis.core.ordered.pieces import STREAM, STRING, KeyPiece
-from cluster.redis.core.ordered.snapshots import stored_bytes
+from cluster.redis.core.ordered.snapshots import MemberPage, PagePlace, stored_bytes
 from cluster.redis.topics.reading import OrderedTopics, cursor_in
 
 SAMPLE_WEIGHT: Final = 2048
@@ -51,17 +51,17 @@ class BrowsedOrdered:
         found = await self._reader.inspect(database, query, self._timeout_s) or [None] * len(keys)
         return [KeyPiece(*fields) if fields else None for fields in found]
 
-    async def piece(
-        self, database: int, key: bytes, start: int
-    ) -> tuple[KeyPiece, dict[str, Any]] | None:
+    async def members(
+        self, database: int, key: bytes, place: PagePlace
+    ) -> tuple[MemberPage, dict[str, Any]] | None:
         """A page of a key's members, and the key's measured size; None if it is absent."""
-        query = Query.MEASURED_PIECE.command(key, SHOWN_BYTES_MAX, start)
-        match await self._reader.inspect(database, query, self._timeout_s):
-            case fields, [size, is_estimate]:
-                return KeyPiece(*fields), {"bytes": len(key) + size, "is_estimate": is_estimate}
-            case fields, None:
-                return KeyPiece(*fields), {}
-        return None
+        query = Query.MEMBER_PAGE.command(key, SHOWN_BYTES_MAX, place)
+        found = await self._reader.inspect(database, query, self._timeout_s)
+        if found is None:
+            return None
+        fields, size, *cursors = found
+        measured = {"bytes": len(key) + size[0], "is_estimate": size[1]} if size else {}
+        return MemberPage(KeyPiece(*fields), *cursors), measured
 
 
 def summary_of_piece(piece: KeyPiece) -> dict[str, Any]:
@@ -70,16 +70,18 @@ def summary_of_piece(piece: KeyPiece) -> dict[str, Any]:
     return {
         "type": "sorted set" if piece.type_name == "zset" else piece.type_name,
         "bytes": len(piece.key) + size * piece.length // max(1, len(piece.members)),
-        "is_estimate": not piece.is_whole,
+        "is_estimate": not piece.is_whole or piece.type_name == STREAM,  # it lacks the groups
         "members": None if piece.type_name == STRING else piece.length,
     }
 
 
-def content_of_piece(piece: KeyPiece) -> dict[str, Any]:
+def content_of_page(page: MemberPage) -> dict[str, Any]:
     """Return the value of an ordered key for the console, in the form of `readable.content_of`.
 
-    The row of a stream's entry has its id, followed by each field and its value.
+    The row of a stream's entry has its id, followed by each field and its value. If a field of a
+    hash expires, each row ends with an expiry, as in `KeyPiece`.
     """
+    piece = page.piece
     rows = piece.members
     if piece.type_name == STRING:
         return content_of(bytes(STAMP_BYTES) + bytes((rec.BYTES,)) + rows[0][0]) | {"source": None}
@@ -89,4 +91,4 @@ def content_of_piece(piece: KeyPiece) -> dict[str, Any]:
         rows = [(name, score) for score, name in rows]
     elif piece.is_whole and piece.type_name != STREAM:  # else the order of pages would be confusing
         rows = sorted(rows, key=tuple)
-    return page_of(rows, piece.at) | {"source": None}
+    return page_of(rows, piece.at, page.cursor, page.following) | {"source": None}

@@ -9,8 +9,10 @@ import json
 import math
 import re
 from base64 import b64encode
+from bisect import bisect_left
 from collections.abc import Sequence
 from contextlib import suppress
+from itertools import accumulate
 from typing import Any, Final
 
 import msgpack
@@ -33,14 +35,19 @@ from cluster.redis.core.commands.packed import (
     collection_of,
     items_in,
 )
+from cluster.redis.core.ordered.commands.layout import number_bytes, short_name, sortable
+from cluster.redis.core.ordered.snapshots import PagePlace
 
 SHOWN_BYTES_MAX: Final = 100 * 1024
 """Of a larger value only the beginning is shown, and it cannot be edited."""
-BINARY_BYTES_MAX: Final = 4096
+DECODED_BYTES_MAX: Final = 4 * 1024 * 1024
+"""Larger msgpack values are shown as bytes, because decoding them would stall the node."""
 ROWS_MAX: Final = 1000
 CELL_BYTES_MAX: Final = 1024 * 1024
-"""Most that is shown of binary data, of the members in a page, and of one member."""
+"""Most that is shown of the members in a page, and of one member."""
 
+_FIRST_PAGE: Final = PagePlace()
+_INDEX_BYTES: Final = len(number_bytes(0))
 _TYPES: Final = {**TYPE_NAMES, SortedSet: "sorted set"}
 _FORMS: Final = {
     "list": 'a list must remain a list of strings, such as ["a", "b"]',
@@ -62,30 +69,29 @@ def summary_of(key: bytes, record: bytes) -> dict[str, Any]:
     }
 
 
-def content_of(record: bytes, start: int = 0) -> dict[str, Any]:
+def content_of(record: bytes, place: PagePlace = _FIRST_PAGE) -> dict[str, Any]:
     """A value as `rows`, `text` or `b64`, whether that `is_cut`, and its `source` for an edit.
 
-    `source` is None if the value cannot be edited. `rows` are a page of members from `start` on.
-    A text `is_structured` if it is complete JSON or msgpack, so that it may be indented.
+    `source` is None if the value cannot be edited. `rows` are the page of members at `place`.
+    A text `is_structured` if it is msgpack or complete JSON, so that it may be indented.
     """
     value = rec.value_of(record)
     members = _collection(record)
     is_large = len(value) > SHOWN_BYTES_MAX
     source = None if is_large else _source(record, members)
     if members is not None:
-        start = min(start, len(members) - 1)
-        return page_of(_rows(members)[start:], start) | {"source": source}
+        return _page_at(members, place) | {"source": source}
     if _encoding(record) != rec.MSGPACK:
         text = _beginning(value, is_text=_encoding(record) == rec.STR)
-    elif is_large:
-        text = None
     else:
         text = source or _as_python(record)
+        if text and is_large:
+            is_large = len(text.encode()) > SHOWN_BYTES_MAX
+            text = _beginning(text.encode(), is_text=True)
     if text is not None:
-        is_structured = not is_large and (_encoding(record) == rec.MSGPACK or _is_json(text))
+        is_structured = _encoding(record) == rec.MSGPACK or (not is_large and _is_json(text))
         return {"text": text, "is_cut": is_large, "is_structured": is_structured, "source": source}
-    shown = b64encode(value[:BINARY_BYTES_MAX]).decode()
-    return {"b64": shown, "is_cut": len(value) > BINARY_BYTES_MAX, "source": None}
+    return {"b64": b64encode(value[:SHOWN_BYTES_MAX]).decode(), "is_cut": is_large, "source": None}
 
 
 def edited(record: bytes, text: str) -> bytes | str:
@@ -138,37 +144,64 @@ def _is_json(text: str) -> bool:
 
 
 def _as_python(record: bytes) -> str | None:
-    """A msgpack value as Python writes it, for those that JSON lacks; None if it is damaged."""
+    """A msgpack value as Python writes it, for those that JSON lacks; None if damaged or huge."""
+    value = rec.value_of(record)
     try:
-        return repr(displayed_value(rec.value_of(record)))
+        return repr(displayed_value(value)) if len(value) <= DECODED_BYTES_MAX else None
     except InvalidValue, RecursionError:
         return None
 
 
-def _rows(members: Collection) -> Sequence[Sequence[bytes]]:
-    """The members of a collection, in the order in which Redis clients expect them."""
+def _rows(members: Collection) -> list[tuple[bytes, Sequence[bytes]]]:
+    """The members of a collection with their cursors, in the order that Redis clients expect."""
     if isinstance(members, SortedSet):
-        ranked = sorted((score, name) for name, score in members.items())
-        return [(name, repr(score).removesuffix(".0").encode()) for score, name in ranked]
+        return sorted(
+            (sortable(score) + short_name(name), (name, repr(score).removesuffix(".0").encode()))
+            for name, score in members.items()
+        )
     if isinstance(members, Hash):
-        return sorted(members.items())
+        return sorted((short_name(name), (name, value)) for name, value in members.items())
     if isinstance(members, Set):
-        return [(name,) for name in sorted(members)]
-    return [(b"%d" % at, item) for at, item in enumerate(members)]
+        return sorted((short_name(name), (name,)) for name in members)
+    return [(number_bytes(at) + short_name(x), (b"%d" % at, x)) for at, x in enumerate(members)]
 
 
-def page_of(all_rows: Sequence[Sequence[bytes]], start: int) -> dict[str, Any]:
-    """The `rows` that fit a page, and whether a member `is_cut`. The first is number `start`."""
-    rows = list[Any]()
-    room_bytes = SHOWN_BYTES_MAX
-    is_cut = False
-    for row in all_rows[:ROWS_MAX]:
-        if room_bytes <= 0:
-            break
-        rows.append([_cell(each) for each in row])
-        room_bytes -= sum(min(len(each), CELL_BYTES_MAX) for each in row)
-        is_cut |= max(map(len, row)) > CELL_BYTES_MAX
-    return {"rows": rows, "start": start, "is_cut": is_cut}
+def _page_at(members: Collection, place: PagePlace) -> dict[str, Any]:
+    cursors, rows = zip(*_rows(members), strict=True)
+    edge = min(place.start, len(rows))
+    if place.cursor:
+        edge = (_index_in_list if isinstance(members, list) else bisect_left)(cursors, place.cursor)
+    if edge == len(rows) or (place.is_before and edge):
+        start, end = edge - _count_fitting(rows[:edge][::-1]), edge
+    else:
+        start, end = edge, edge + _count_fitting(rows[edge:])
+    return page_of(rows[start:end], start, cursors[start], cursors[end] if end < len(rows) else b"")
+
+
+def _index_in_list(cursors: Sequence[bytes], wanted: bytes) -> int:
+    """Where an element has moved to: the nearest equal one, or the start if it is gone."""
+    index, element = int.from_bytes(wanted[:_INDEX_BYTES]), wanted[_INDEX_BYTES:]
+    equal = (at for at, each in enumerate(cursors) if each[_INDEX_BYTES:] == element)
+    return min(equal, key=lambda at: abs(at - index), default=0)
+
+
+def _count_fitting(rows: Sequence[Sequence[bytes]]) -> int:
+    """How many of the first rows make a page."""
+    sizes = accumulate(sum(map(len, row)) for row in rows[:ROWS_MAX])
+    return min(len(rows), ROWS_MAX, 1 + bisect_left([*sizes], SHOWN_BYTES_MAX))
+
+
+def page_of(
+    rows: Sequence[Sequence[bytes]], start: int, cursor: bytes, following: bytes
+) -> dict[str, Any]:
+    """A page whose first row is number `start`, with the cursors of a `MemberPage`."""
+    return {
+        "rows": [[*map(_cell, row)] for row in rows],
+        "is_cut": any(len(each) > CELL_BYTES_MAX for row in rows for each in row),
+        "start": start,
+        "cursor": cursor.hex(),
+        "following": following.hex(),
+    }
 
 
 def _cell(data: bytes) -> str | dict[str, str]:

@@ -1,6 +1,6 @@
 // Shows the page that the address names, and renews the data of the cluster.
 
-import { keepToken, overview, Refused, token, watchToken } from "./api.js";
+import { drafts, keepToken, overview, Refused, token, watchToken } from "./api.js";
 import { fill } from "./dom.js";
 import { clock, visible } from "./format.js";
 import { OverviewPage } from "./overview.js";
@@ -159,12 +159,15 @@ document.querySelector(".skip").addEventListener("click", (event) => {
   event.preventDefault(); // the address names the page
   main.focus();
 });
-identity.addEventListener("click", () => ask(""));
+identity.addEventListener("click", () => ask(drafts.size ? "Changing the token discards your unsaved edits." : ""));
 identity.hidden = !token();
 if (token()) fill(identity, "Sign out …");
 watchToken(startOver);
 window.addEventListener("pageshow", () => {
   if (token() !== shownToken) keepToken(token()); // the browser has restored this page from its cache
+});
+window.addEventListener("beforeunload", (event) => {
+  if (drafts.size) event.preventDefault(); // the browser then asks before it discards them
 });
 window.addEventListener("hashchange", route);
 document.addEventListener("visibilitychange", () => {

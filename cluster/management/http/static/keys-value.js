@@ -25,7 +25,7 @@ export class KeyView {
   }
 
   show(chosen) {
-    Object.assign(this, { chosen, value: null, reading: null, isEditing: false, asked: null, starts: [] });
+    Object.assign(this, { chosen, value: null, reading: null, isEditing: false, asked: null, place: {} });
     fill(this.head, chosen ? this.title() : []);
     fill(this.told, chosen ? "Loading …" : "Select a key to see its value.");
     fill(this.news, []);
@@ -56,7 +56,7 @@ export class KeyView {
 
   async read(message = "", keepsValue = false) {
     const { chosen } = this;
-    const asked = get("/v1/browse/value", { ...named(chosen), start: this.starts.at(-1) });
+    const asked = get("/v1/browse/value", { ...named(chosen), ...this.place });
     this.asked = asked;
     const { summary, error } = await asked.then((summary) => ({ summary }), (error) => (error.status === 404 ? { summary: null } : { error }));
     if (asked !== this.asked) return;
@@ -70,6 +70,7 @@ export class KeyView {
       fill(this.told, message || (summary === null ? "This key does not exist." : ""));
       this.showValue();
     }
+    if (summary) for (const each of this.body.querySelectorAll("time")) fill(each, expiryText((each.dataset.ms - summary.at_ms) / 1000));
     fill(this.news, this.newsOf(error));
   }
 
@@ -84,23 +85,26 @@ export class KeyView {
   showValue() {
     const { value } = this;
     const focused = this.body.contains(document.activeElement) && document.activeElement;
-    this.body.replaceChildren(...(value ? [this.actions(), ...this.pager(), content(value), ...limits(value), links(value, this.chosen)] : []));
+    this.body.replaceChildren(...(value ? [this.actions(), ...this.pager(), content(value), ...limits(value), links(value, this.chosen, this.isAdmin)] : []));
     const buttons = [...this.body.querySelectorAll("button:enabled")];
     if (focused) (buttons.find((each) => each.textContent === focused.textContent) ?? buttons[0])?.focus();
   }
 
-  /** Pages differ in length, so `starts` keeps the way back. */
+  /** Pages turn by cursors, because indexes shift while a collection changes. */
   pager() {
-    const { rows, start, members } = this.value;
-    if (!rows || rows.length === members) return [];
+    const { rows, start, members, cursor, following } = this.value;
+    if (!rows || rows.length === members) {
+      this.place = {};
+      return [];
+    }
     const end = start + rows.length;
-    const turn = (starts) => Object.assign(this, { starts }).read();
-    const previous = Object.assign(button("Previous", () => turn(this.starts.slice(0, -1))), { disabled: !start });
-    const next = Object.assign(button("Next", () => turn([...this.starts, end])), { disabled: end >= members });
+    const turn = (place) => Object.assign(this, { place }).read();
+    const previous = Object.assign(button("Previous", () => turn({ before: cursor })), { disabled: !start });
+    const next = Object.assign(button("Next", () => turn({ cursor: following })), { disabled: !following });
     const from = element("input", { type: "number", min: 0, max: members - 1, required: true, value: start, "aria-label": "First index" });
     const submit = (event) => {
       event.preventDefault();
-      turn([...this.starts, from.value]);
+      turn({ start: from.value });
     };
     return [element("form", { class: "actions pager", on: { submit } }, previous, next, "Index", from, `to ${number(end - 1)}`)];
   }
@@ -166,6 +170,7 @@ export class KeyView {
     if (!(await confirmed({ title, text: "This cannot be undone.", accept: "Delete" })) || chosen !== this.chosen) return;
     if ((await this.change({ delete: true, stamp: value.stamp }, "Deleted.")) !== 412) return;
     await this.read("Not deleted: the key has changed since you opened it.");
+    if (chosen !== this.chosen) return;
     const agrees = await confirmed({ title, text: "The key has changed since you opened it.", accept: "Delete it anyway" });
     if (agrees && chosen === this.chosen) await this.change({ delete: true }, "Deleted.");
   }
@@ -236,27 +241,38 @@ function versionOf(value) {
   return value && (value.stamp ?? JSON.stringify([value.members, value.rows, value.text, value.b64]));
 }
 
+function when(ms) {
+  return new Date(ms).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "medium" });
+}
+
+function expiryText(leftS) {
+  return leftS > 0 ? `expires in ${span(leftS)}` : "expired";
+}
+
+function hasFieldExpiries({ type, rows }) {
+  return type === "hash" && rows[0]?.length > COLUMNS.hash.length;
+}
+
 function facts(reading, database) {
   const { type, bytes: size, is_estimate: isEstimate, members, written_ms: written } = reading.summary;
   const ttl = secondsLeft(reading);
-  const when = (ms) => new Date(ms).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "medium" });
   const texts = [
     ...(members === null ? [] : [counted(members, "member")]),
     isEstimate ? `≈ ${bytes(size)} with its key, judging by a sample` : `${bytes(size)} with its key`,
-    ttl === null ? "never expires" : `${ttl > 0 ? `expires in ${span(ttl)},` : "expired"} at ${when(Date.now() + 1000 * ttl)}`,
+    ttl !== null ? `${expiryText(ttl)}, at ${when(Date.now() + 1000 * ttl)}` : hasFieldExpiries(reading.summary) ? "some fields expire" : "never expires",
     ...(written ? [`written ${when(written)}`] : []),
     ...(database ? [`database ${databaseText(database)}`] : []),
   ];
   return element("p", { class: "key-facts" }, typeLabel(type), ...texts.map((each) => element("span", {}, each)));
 }
 
-function links({ stored_key: storedKey }, { key, database }) {
+function links({ stored_key: storedKey }, { key, database }, isAdmin) {
   const encoded = (name) => encodeURIComponent(keyBase64(name));
   return element(
     "p",
     { class: "links" },
     element("a", { href: `#/ring/${encoded(key)}/${database}` }, "Show its owners on the ring"),
-    storedKey && element("a", { href: `#/request//${encoded(storedKey)}` }, "Follow a read of this key through all nodes"),
+    storedKey && isAdmin ? element("a", { href: `#/request//${encoded(storedKey)}` }, "Follow a read of this key through all nodes") : null,
   );
 }
 
@@ -282,10 +298,13 @@ function limits({ rows, members, is_cut: isCut, source, may_change: mayChange, i
   return [isCut && cut, mayChange && source === null && fixed].filter(Boolean);
 }
 
-function table({ type, rows }) {
+function table(value) {
+  const { type, rows } = value;
   const pairs = (words) => element("dl", {}, ...words.map((each, at) => element(at % 2 ? "dd" : "dt", {}, member(each))));
-  const cells = (row) => (type === "stream" ? [row[0], pairs(row.slice(1))] : row.map(member));
-  const head = element("tr", {}, ...COLUMNS[type].map((each) => element("th", { scope: "col" }, each)));
+  const expiry = (ms) => (ms ? element("time", { "data-ms": ms, title: when(ms) }, expiryText((ms - value.at_ms) / 1000)) : "never");
+  const cells = (row) => (type === "stream" ? [row[0], pairs(row.slice(1))] : row.map((each, at) => (at < COLUMNS[type].length ? member(each) : expiry(Number(each)))));
+  const labels = hasFieldExpiries(value) ? [...COLUMNS.hash, "Expiry"] : COLUMNS[type];
+  const head = element("tr", {}, ...labels.map((each) => element("th", { scope: "col" }, each)));
   const lines = rows.map((row) => element("tr", {}, ...cells(row).map((cell) => element("td", { class: "key" }, cell))));
   return element("table", { "data-type": type }, element("thead", {}, head), element("tbody", {}, ...lines));
 }

@@ -75,7 +75,7 @@ class KeyBrowser {
     const before = this.place;
     this.place = place;
     this.silent = overview.nodes.filter((each) => each.copies && each.error).map((each) => each.id);
-    this.view.silent = this.silent;
+    Object.assign(this.view, { silent: this.silent, isAdmin: overview.is_admin });
     nameSilentOwners(this.root, this.silent);
     this.tree.tick();
     if (place === before) {

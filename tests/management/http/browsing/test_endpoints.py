@@ -214,7 +214,7 @@ async def test_keys_of_ordered_databases_are_listed_and_shown_but_not_changed():
                 rows += (await value(f"{key}&start={len(rows)}"))["rows"]
             assert len({str(row) for row in rows}) == page["members"]
             assert len((await value(f"{key}&start={len(rows) - 2}"))["rows"]) == 2
-        assert (await value("queue&start=5000"))["rows"] == [["998", "task-999"]]
+        assert (await value("queue&start=5000"))["rows"][-1] == ["998", "task-999"]
         assert (await value("due&start=1"))["rows"][0] == ["b", "0.1"]
         assert (await value("short"))["text"] == "1"
         assert (await value("due"))["rows"][:2] == [["a", "-inf"], ["b", "0.1"]]
@@ -232,6 +232,43 @@ async def test_keys_of_ordered_databases_are_listed_and_shown_but_not_changed():
 
 @pytest.mark.slow
 @virtual()
+async def test_cursors_lead_to_each_remaining_member_once():
+    names = [f"{at:04}" if at % 2 else f"{at:0300}" for at in range(500)]
+    pairs = [word for name in names for word in (1, name)]
+    async with asked(1) as (cluster, _, ask):
+
+        async def page(key, query=""):
+            status, body = await ask(f"/v1/browse/value?database=16&key={key}&{query}")
+            assert status == 200, body
+            return body, [row[key == "list"] for row in body["rows"]]
+
+        await call(
+            cluster,
+            ["zadd", "zset", *pairs],
+            ["rpush", "list", *names],
+            ["hset", "hash", *pairs[::-1]],
+        )
+        for key in ("zset", "list", "hash"):
+            first, seen = await page(key)
+            gone, kept = seen[:200], seen[200:]
+            removal = {
+                "zset": ["zrem", key, *gone],
+                "list": ["lpop", key, 200],
+                "hash": ["hpexpire", key, 1, "fields", 200, *gone],
+            }
+            await call(cluster, removal[key])
+            await trio.sleep(2)
+            second, rest = await page(key, f"cursor={first['following']}")
+            assert (sorted(seen + rest), second["following"]) == (sorted(names), "")
+            assert second["start"] == len(kept)
+            assert (await page(key, f"before={second['cursor']}"))[1] == kept
+            assert {*(await page(key, "cursor=ffff"))[1]} >= {*rest}
+            assert {*(await page(key, "before=0000"))[1]} >= {*kept}
+        assert (await ask("/v1/browse/value?database=16&key=list&cursor=x"))[0] == 400
+
+
+@pytest.mark.slow
+@virtual()
 async def test_a_key_has_the_same_size_as_among_the_large_keys():
     async with asked(1) as (cluster, cache, ask):
         await cache.set("cached", "value")
@@ -243,11 +280,19 @@ async def test_a_key_has_the_same_size_as_among_the_large_keys():
             ["sadd", "set", "a", "bc"],
             ["zadd", "zset", 1, "a", 2.5, "bc"],
             ["xadd", "stream", "*", "field", "value"],
+            ["hset", "expiring", "a", 1, "b", 2],
+            ["hexpire", "expiring", 600, "fields", 1, "a"],
+            ["xadd", "grouped", "*", "field", "value"],
+            ["xgroup", "create", "grouped", "workers", 0],
+            ["xreadgroup", "group", "workers", "first", "streams", "grouped", ">"],
             ["rpush", "uneven", *["a"] * 900, "b" * 100_000],
         )
         rows = (await cluster.ask("n1", "large_keys"))["keys"]
-        assert len(rows) == 8
+        assert len(rows) == 10
         for row in rows:
             prefix, _, key = row["key"].rpartition(":")
             _, value = await ask(f"/v1/browse/value?database={16 if prefix else 0}&key={key}")
+            _, body = await ask(DESCRIBE, {"database": 16 if prefix else 0, "keys": [key]})
             assert value["bytes"] == row["bytes"], key
+            (listed,) = body["results"]
+            assert listed.get("is_estimate") or listed["bytes"] == row["bytes"], key

@@ -8,6 +8,7 @@ from cluster.core.storage import record as rec
 from cluster.errors import InvalidValue
 from cluster.management.http.browsing import readable
 from cluster.management.http.browsing.readable import content_of, edited, summary_of
+from cluster.redis.core.ordered.snapshots import PagePlace
 
 CODEC = ValueCodec()
 STAMP = bytes(15) + b"\1"
@@ -116,9 +117,14 @@ def test_only_the_beginning_of_a_large_value_is_shown(value):
     content = content_of(record_of(value))
     assert content["is_cut"]
     assert content["source"] is None
-    assert 1000 < len(str(content).encode()) < 1.2 * readable.SHOWN_BYTES_MAX
+    assert 1000 < len(str(content).encode()) < 1.4 * readable.SHOWN_BYTES_MAX
     with pytest.raises(InvalidValue, match="cannot be edited"):
         edited(record_of(value), "[]")
+
+
+def test_a_large_msgpack_value_begins_as_text_unless_decoding_it_would_take_long():
+    assert content_of(record_of({"page": "€" * 60_000}))["text"].startswith("{'page': '€€")
+    assert "b64" in content_of(record_of({"page": "x" * readable.DECODED_BYTES_MAX}))
 
 
 @pytest.mark.parametrize("size", [1, 3000, 200_000])
@@ -126,12 +132,13 @@ def test_the_pages_of_a_collection_have_each_member_once_and_whole(size):
     items = [f"{at:0{size}}" for at in range(min(2500, 1_000_000 // size))]
     record, seen = record_of([each.encode() for each in items]), []
     while len(seen) < len(items):
-        page = content_of(record, len(seen))
+        page = content_of(record, PagePlace(len(seen)))
         assert (page["start"], page["is_cut"]) == (len(seen), False)
         assert len(page["rows"]) < len(items)
         seen += page["rows"]
     assert seen == [[str(at), each] for at, each in enumerate(items)]
-    assert content_of(record, 10**9)["rows"] == seen[-1:]
+    last = content_of(record, PagePlace(10**9))
+    assert (last["rows"], last["following"]) == (seen[last["start"] :], "")
 
 
 def test_only_a_huge_member_is_cut():
@@ -152,5 +159,5 @@ def test_only_a_huge_member_is_cut():
     ],
     ids=["JSON", "msgpack", "text", "number", "deep", "cut"],
 )
-def test_only_complete_json_or_msgpack_may_be_indented(value, is_structured):
+def test_only_msgpack_or_complete_json_may_be_indented(value, is_structured):
     assert content_of(record_of(value))["is_structured"] is is_structured

@@ -21,6 +21,7 @@ def tab(browser):
 @pytest.fixture
 def page(browser, tab):
     browser.faults.clear()
+    browser.questions.clear()
     tab.set_viewport_size(DESKTOP)
     yield tab
     tab.unroute_all(behavior="ignoreErrors")

@@ -90,6 +90,27 @@ def search(page, text):
     page.keyboard.press("Enter")
 
 
+def refresh(page):
+    page.get_by_role("button", name="Refresh").click()
+
+
+def rows_of(page, table):
+    rows = page.get_by_role("table", name=table).locator("tbody tr")
+    rows.first.wait_for()
+    return [[cell.strip() for cell in each.split("\t")] for each in rows.all_inner_texts()]
+
+
+def value_of(page):
+    return page.get_by_label("Value", exact=True)
+
+
+def open_key(page, cluster, name):
+    page.goto(cluster.url(f"keys///{name}"))
+    page.get_by_title(name, exact=True).click()
+    page.get_by_role("heading", name=name, exact=True).wait_for()
+    value_of(page).wait_for()
+
+
 def hold(page, pattern):
     """Hold back the replies to some requests. Returns a list of functions that release them."""
     held = []

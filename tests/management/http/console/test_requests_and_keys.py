@@ -15,8 +15,12 @@ from tests.management.http.console.kit import (
     hold,
     lose_replies,
     on_own_hosts,
+    open_key,
+    refresh,
+    rows_of,
     running_cluster,
     search,
+    value_of,
     wait_until,
 )
 from tests.management.http.test_console_in_browser import CUT_OFF
@@ -40,18 +44,6 @@ def cache(cluster):
 def ordered(cluster):
     with cluster.redis("n2", ordered=True) as client:
         yield client
-
-
-def rows_of(page, table):
-    rows = page.get_by_role("table", name=table).locator("tbody tr")
-    rows.first.wait_for()
-    return [[cell.strip() for cell in each.split("\t")] for each in rows.all_inner_texts()]
-
-
-def open_key(page, cluster, name):
-    page.goto(cluster.url(f"keys///{name}"))
-    page.get_by_title(name, exact=True).click()
-    page.get_by_label("Value", exact=True).wait_for()
 
 
 def test_a_slow_request_names_its_coordinator(page, cluster):
@@ -162,10 +154,6 @@ def test_a_search_for_large_keys_continues_over_several_requests(page, cluster, 
     page.route("**/dist/large_keys*", lambda route: route.fulfill(**unfinished), times=4)
     page.goto(cluster.url("requests"))
     assert rows_of(page, "Large keys")
-
-
-def refresh(page):
-    page.get_by_role("button", name="Refresh").click()
 
 
 def test_a_failed_refresh_of_requests_keeps_the_old_rows_and_their_time(page, cluster, cache):
@@ -284,10 +272,6 @@ def test_the_last_of_20000_flat_keys_is_three_taps_away_on_a_phone(page, cluster
     assert page.evaluate(CUT_OFF) == []
     page.get_by_title("flat19999").click()
     assert page.get_by_label("Value", exact=True).inner_text() == "19999"
-
-
-def value_of(page):
-    return page.get_by_label("Value", exact=True)
 
 
 def test_a_stream_has_its_fields_apart_from_their_values(page, cluster, ordered):

@@ -53,6 +53,14 @@ class ExpiringHash(RowHash):
         """The expiry of the field with a digest; 0 if it has none."""
         return layout.counter(self._rows, self._prefix + EXPIRY_OF + digest)
 
+    def last_expiry_ms(self) -> int:
+        """When the last field expires, and the hash with it; 0 if some field never does."""
+        living = self._index(self._dead_until_ms + 1), layout.after(self._prefix + BY_EXPIRY)
+        if self._rows.count(*living) < len(self):
+            return 0
+        key, _ = next(self._rows.scan(*living, reverse=True))
+        return layout.expiry_and_digest(key)[0]
+
     def is_dead(self, digest: bytes) -> bool:
         """Whether the field with a digest has expired, and still has rows."""
         return self._dead_until_ms > 0 and 0 < self.expiry_at(digest) <= self._dead_until_ms
