@@ -95,7 +95,8 @@ class Sample:
         Each owner counts only its share of a direct request, so the sum over all nodes is correct.
         """
         owners = max(1, replicas)
-        return self.requests + self.direct_reads / quorum(owners) + self.direct_writes / owners
+        direct = self.direct_reads / quorum(owners) + self.direct_writes / owners
+        return self.requests + self.ordered_calls + direct
 
 
 def row_of_sample(sample: Sample) -> dict[str, Any]:

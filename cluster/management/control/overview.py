@@ -192,10 +192,9 @@ class Overview:
         databases = ordered.body["databases"] if ordered and ordered.body else []
         is_changing = any(x["change"] or x["digest"] != ring["digest"] for x in rings.values())
         summary = summary_of(rows, is_changing=is_changing)
-        if summary["keys"] is not None and ordered is not None:
-            summary["keys"] += sum(each.get("keys", 0) for each in databases)
-            if not ordered.body or any("error" in each for each in databases):
-                summary["is_estimate"] = True
+        cached, in_databases = summary["keys"], _ordered_keys(ordered, rows, self._replicas)
+        total = None if cached is None or in_databases is None else cached + in_databases
+        summary |= {"keys": total, "cache_keys": cached, "ordered_keys": in_databases}
         return {
             "cluster": self._cluster_name,
             "node": self._node.node_id,
@@ -311,7 +310,7 @@ def shown(sample: Sample, replicas: int) -> dict[str, Any]:
     return {
         "at_ms": sample.number * STEP_S * 1000,
         "requests_per_s": round(sample.asked(replicas) / seconds, 2),
-        "failures_per_s": round(sample.failures / seconds, 2),
+        "failures_per_s": round((sample.failures + sample.ordered_failures) / seconds, 2),
         "evicted_per_s": round(sample.evicted / seconds, 1),
         "hit_ratio": round(sample.hits / reads, 4) if reads else None,
         **_latency_fields([sample], 50),
@@ -345,6 +344,18 @@ def _load_fields(samples: Sequence[Sample]) -> dict[str, float | None]:
 def _answers_to(reports: Sequence[Answer], topic: str) -> list[Answer]:
     """Take the answer to one topic out of each report; silent members are left out."""
     return [attrs.evolve(each, body=each.body[topic]) for each in reports if each.body is not None]
+
+
+def _ordered_keys(
+    ordered: Answer | None, rows: Sequence[Mapping[str, Any]], replicas: int
+) -> int | None:
+    """The keys of all ordered databases; None if one is unreadable, or may have no owner left."""
+    if ordered is None:
+        silent = [each for each in rows if each["copies"] and each["error"]]
+        return None if silent and len(silent) >= replicas else 0
+    if ordered.body is None or any("error" in each for each in ordered.body["databases"]):
+        return None
+    return sum(each["keys"] for each in ordered.body["databases"])
 
 
 def _last_change(rings: Iterable[Mapping[str, Any]]) -> Any:

@@ -101,8 +101,8 @@ class ReplicatorMetrics:
         """The sessions of the Redis port, which records its own slow commands."""
         self._requests: Final = registry.counter(
             "hypercache_dist_operations_total",
-            "Requests coordinated by this node, counting a batch as one. Excludes direct requests "
-            "and those rejected before starting.",
+            "Client requests coordinated by this node, counting a batch as one. Excludes direct "
+            "requests and those rejected before starting.",
             ("op", "level", "outcome"),
         )
         self._seconds: Final = registry.histogram(
@@ -129,7 +129,10 @@ class ReplicatorMetrics:
 
     def finished(self, done: PendingRequest, outcome: str, wall_ms: int) -> None:
         """Count one answered request, and add it to the slow list if it is among the slowest."""
-        if done.op == GET and not done.keys[0].startswith(RESERVED_PREFIX):
+        if done.keys[0].startswith(RESERVED_PREFIX):  # no client has sent it
+            self._trace_internal(done, outcome)
+            return
+        if done.op == GET:
             records = done.records
             if done.failures:  # a key that failed is neither a hit nor a miss
                 records = [each for at, each in enumerate(records) if at not in done.failures]
@@ -153,19 +156,24 @@ class ReplicatorMetrics:
         if outcome != OK:
             self._note_failure(done, outcome)
 
+    def _trace_internal(self, done: PendingRequest, outcome: str) -> None:
+        """Trace why a request of an ordered database was slow or has failed."""
+        if done.took_s > SLOW_S:
+            self._note_size(done)
+        if outcome != OK:
+            self._trace.add("note", self._path, REASON, chain=done.chain, outcome=done.reason)
+
     def _note_failure(self, done: PendingRequest, outcome: str) -> None:
         """Trace the reason for a failure, and count clients' timeouts and unavailability."""
         if done.took_s <= SLOW_S:
             self._note_key(done)
         self._trace.add("note", self._path, REASON, chain=done.chain, outcome=done.reason)
-        if outcome in ("timeout", "unavailable") and not done.keys[0].startswith(RESERVED_PREFIX):
+        if outcome in ("timeout", "unavailable"):
             self._failures.labels(done.op, done.level_name).value += 1
 
     def _note_key(self, done: PendingRequest) -> None:
         """Trace the first key of a slow or failed request, whose client may not report it."""
-        if not done.keys[0].startswith(RESERVED_PREFIX):
-            key = key_text(done.keys[0])
-            self._trace.add("note", self._path, "Key", chain=done.chain, outcome=key)
+        self._trace.add("note", self._path, "Key", chain=done.chain, outcome=key_text(done.keys[0]))
 
     def _note_size(self, done: PendingRequest) -> None:
         """Trace the size of a slow request if it is large enough to explain the delay."""
@@ -175,13 +183,8 @@ class ReplicatorMetrics:
             self._trace.add("note", self._path, "Size", chain=done.chain, bytes=size_bytes)
 
     def _note_slow(self, done: PendingRequest, outcome: str, wall_ms: int) -> None:
-        """Add a request to the slow list, unless it is a Redis command or uses reserved keys.
-
-        The Redis port records its commands itself, and reserved keys belong to ordered databases.
-        """
+        """Add a request to the slow list, unless the Redis port records it as a command."""
         if done.session_id in self._redis_sessions or done.verb == "command":
-            return
-        if done.keys[0].startswith(RESERVED_PREFIX):
             return
         self.slow.add(
             SlowRequest(

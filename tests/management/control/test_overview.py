@@ -11,7 +11,7 @@ from actors.testing import virtual
 from cluster.assembly.wiring import Wiring
 from cluster.client import Consistency
 from cluster.config import load
-from cluster.core.telemetry.history import STEP_S, row_of_sample, sample_of
+from cluster.core.telemetry.history import STEP_S, row_of_sample, sample_of, total_of
 from cluster.errors import InvalidValue
 from cluster.gateway.scheduling.turns import SHED_TOTAL, WAIT_SECONDS
 from cluster.management.control.overview import (
@@ -58,6 +58,24 @@ async def test_the_summary_counts_each_key_once():
         found = (await cluster.ask("n1", "overview"))["summary"]
         assert (found["nodes_up"], found["nodes"], found["is_estimate"]) == (4, 5, True)
         assert found["keys"] == pytest.approx(1000, rel=0.05)
+
+
+@pytest.mark.slow
+@virtual()
+async def test_unreadable_databases_are_not_counted_and_reading_them_is_no_client_request():
+    async with memory_cluster(3) as cluster:
+        await call(cluster, ["set", "key", 1])
+        registry = cluster["n1"].node.registry
+        counters = ("operations_total", "ordered_transactions_total", "quorum_failures_total")
+        before = [total_of(registry, each) for each in counters]
+        for expected in (1, None):
+            found = (await cluster.ask("n1", "overview"))["summary"]
+            assert [found[x] for x in ("keys", "ordered_keys", "cache_keys")] == [expected] * 2 + [
+                0
+            ]
+            cluster.network.faults.partition("n1", ["n2", "n3"])
+            await trio.sleep(10)
+        assert [total_of(registry, each) for each in counters] == before
 
 
 def test_the_summary_leaves_out_what_says_nothing():
@@ -267,6 +285,8 @@ def test_a_sample_in_figures_for_people():
     assert (found["requests_per_s"], found["hit_ratio"], found["evicted_per_s"]) == (12, 0.9, 2)
     assert found["p99_s"] is None
     assert shown(sample(3), 3)["hit_ratio"] is None, "nothing was read"
+    found = shown(sample(3, ordered_calls=50, ordered_failures=5), 3)
+    assert (found["requests_per_s"], found["failures_per_s"]) == (10, 1)
 
 
 def test_samples_survive_the_way_to_another_node():

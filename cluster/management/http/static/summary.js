@@ -49,11 +49,11 @@ function healthOf(findings) {
   return { level: problems ? "bad" : "warn", verdict: counts.filter(Boolean).join(", "), headline: findings[0].headline };
 }
 
-function factsOf({ summary, nodes, ring, databases, last_change: ended }) {
-  const { keys, releases } = summary;
+function factsOf({ summary, nodes, ring, last_change: ended }) {
+  const { releases } = summary;
   return [
     `${summary.nodes_up} of ${counted(summary.nodes, "node")} up`,
-    keys !== null && keysText(summary, databases),
+    keysText(summary),
     storageOf(nodes.filter((each) => each.copies && !each.error)),
     `${releases.length > 1 ? "releases" : "release"} ${releases.join(", ")}`,
     ring.change ? "ring change under way" : ended?.cancelled && "ring change cancelled",
@@ -61,11 +61,11 @@ function factsOf({ summary, nodes, ring, databases, last_change: ended }) {
 }
 
 /** The keys of ordered databases are named apart, since the rows of the nodes cannot count them. */
-function keysText({ keys, is_estimate: isEstimate }, databases = []) {
-  const total = isEstimate ? `about ${counted(Number(keys.toPrecision(2)), "key")}` : counted(keys, "key");
-  const ordered = databases.reduce((sum, each) => sum + (each.keys ?? 0), 0);
-  const cached = isEstimate ? "" : `${number(keys - ordered)} in the cache, `;
-  return ordered ? `${total} (${cached}${number(ordered)} in ordered databases)` : total;
+function keysText({ keys, cache_keys: cached, ordered_keys: ordered, is_estimate: isEstimate }) {
+  const about = (count) => (isEstimate ? `about ${counted(Number(count.toPrecision(2)), "key")}` : counted(count, "key"));
+  if (cached === null) return "keys cannot be counted";
+  if (ordered === null) return `${about(cached)} in the cache, ordered databases cannot be counted`;
+  return ordered ? `${about(keys)} (${isEstimate ? "" : `${number(cached)} in the cache, `}${number(ordered)} in ordered databases)` : about(keys);
 }
 
 /** Which of the owners that answer have a disk that works. */

@@ -6,7 +6,12 @@ from cluster.redis.core.ordered.confirmations import PopConfirmations
 from cluster.redis.core.ordered.leading import redelivery, tasks
 from cluster.redis.core.ordered.runtime.counts import OrderedCounts
 from cluster.redis.core.ordered.sending.pending import PendingTransaction
-from cluster.redis.core.ordered.transactions import POPS, Ending, TransactionOutcome
+from cluster.redis.core.ordered.transactions import (
+    POPS,
+    Ending,
+    TransactionKind,
+    TransactionOutcome,
+)
 
 _FAILED: Final = frozenset((Ending.REFUSED, Ending.UNKNOWN, Ending.UNAVAILABLE))
 
@@ -22,11 +27,10 @@ def deliver_outcome(
     transaction = pending.transaction
     if outcome.ending is Ending.UNKNOWN and not transaction.may_write:
         outcome = TransactionOutcome(Ending.UNAVAILABLE, outcome.answers)  # a read has no effect
-    counts.transactions += 1
-    if outcome.ending is Ending.UNKNOWN:
-        counts.unknown += 1
-    elif outcome.ending is Ending.UNAVAILABLE:
-        counts.unavailable += 1
+    if transaction.kind is not TransactionKind.INSPECT:  # no client has sent that
+        counts.transactions += 1
+        counts.unknown += outcome.ending is Ending.UNKNOWN
+        counts.unavailable += outcome.ending is Ending.UNAVAILABLE
     if outcome.ending in _FAILED:
         confirmations.doubt_all()  # a worker that gets an error may drop the task that it holds
         if tag := tasks.recorded_by(transaction):
