@@ -9,7 +9,7 @@ from cluster.management.diagnosis.answers import Answer, database_text
 from cluster.management.diagnosis.findings import Check, Finding, judged, named
 from cluster.management.diagnosis.node_answers import DAY_S, age_text
 from cluster.management.diagnosis.redis_checks import long_scripts
-from cluster.management.diagnosis.situation import Situation
+from cluster.management.diagnosis.situation import Presence, Situation
 from cluster.parsing.values import size_text
 
 LAG_S_MAX: Final = 5.0
@@ -191,14 +191,17 @@ def _of_owners(situation: Situation) -> Iterator[_Problem]:
                     f"{for_failing_disks(situation, [node.id])} "
                     "(docs/alerts/HyperCacheDiskBehind.md)",
                 )
+    drilled = {node for fault in situation.faults for node in fault["nodes"]}
+    drilled -= {*situation.that_are(Presence.DOWN)}
     for database, log in logs.items():
         label = database_label(database)
         if log["in_sync"] and not log["leader"] and nodes.keys().isdisjoint(log["in_sync"]):
             yield _Problem(
                 f"Database {label} has no in-sync owner",
                 f"only {' or '.join(log['in_sync'])} has its last commits",
-                "start one of these nodes with its --data-dir; removing them from the ring gives "
-                "up those commits",
+                "reconnect one of these nodes, or start it with its --data-dir if it has exited; "
+                "removing them from the ring gives up those commits",
+                is_warning=not drilled.isdisjoint(log["in_sync"]),  # it returns after the drill
             )
         for owner in log["owner_states"]:
             lag_s = next((x["seconds"] for x in log["lags"] if x["node"] == owner["node"]), 0)

@@ -6,7 +6,7 @@ import { get, post } from "./api.js";
 import { Charts } from "./chart.js";
 import { element, fill, meter, Table } from "./dom.js";
 import { bytes, number, percent, seconds, span, UNKNOWN, visible } from "./format.js";
-import { keyShare, LOAD, memoryOf, stateMark } from "./overview.js";
+import { keyShare, LOAD, memoryOf, problemOf, stateMark } from "./overview.js";
 import { confirmed, failedAction, Loader, otherConsoles } from "./parts.js";
 
 const AGAIN_MS = 5000;
@@ -131,7 +131,7 @@ export class NodePage {
 function factsOf(row, nodes) {
   const node = [
     ["Address", row.address],
-    ["Problem", row.error || row.reason ? bad(row.error || row.reason) : null],
+    ["Problem", problemOf(row) && bad(problemOf(row))],
     ["Zone", row.zone || "none"],
     ["Release", row.release],
     ["Uptime", row.error ? null : span(row.uptime_s)],
@@ -152,7 +152,7 @@ function diskFacts({ disk, error, unanswered, health }) {
   if (unanswered.includes("journal")) return [["State", "unknown: the journal actor does not answer"]];
   if (error) return [["State", "unknown: the node does not answer"]];
   if (!disk) return [["State", "none: without --data-dir, the records are in memory only"]];
-  const trouble = health.disk;
+  const trouble = health.disk || (disk.is_full && "full");
   const room = disk.size_bytes && `${bytes(disk.needed_bytes)} of ${bytes(disk.usable_bytes)} usable`;
   return [
     ["State", trouble ? bad(disk.failure ? `${trouble}: ${disk.failure}` : trouble) : "working"],

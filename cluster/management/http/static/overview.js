@@ -49,10 +49,11 @@ export class OverviewPage {
   }
 
   /** Leaders report their queues. For one that is away, any other node may. */
-  showQueues({ databases = [], nodes }) {
+  showQueues({ databases, nodes, summary }) {
     const leaders = databases.map(({ leader }) => nodes.find((each) => each.id === leader && !each.error));
-    this.queues.root.hidden = !databases.length;
-    if (databases.length && !this.queues.loader.isForbidden) this.queues.load(leaders.every(Boolean) ? [...new Set(leaders)] : nodes);
+    const isReadable = summary.ordered_keys !== null;
+    this.queues.root.hidden = isReadable && !databases.length;
+    if (!this.queues.root.hidden && !this.queues.loader.isForbidden) this.queues.load(isReadable && leaders.every(Boolean) ? [...new Set(leaders)] : nodes);
   }
 
   close() {
@@ -177,8 +178,13 @@ function diskOf(row) {
 }
 
 /** The state of a member as the node judges it, with a coloured dot. */
-export function stateMark({ health, reason, error }) {
-  return element("span", { class: `state dot ${health.level}`, title: reason || error || null }, health.text);
+export function stateMark(row) {
+  return element("span", { class: `state dot ${row.health.level}`, title: problemOf(row) }, row.health.text);
+}
+
+/** Why a member does not serve requests, unless it was shut down cleanly. */
+export function problemOf({ state, error, reason }) {
+  return (state !== "left" && (error || reason)) || null;
 }
 
 function longest(answers) {
@@ -190,8 +196,8 @@ const QUEUE_COLUMNS = [
   { label: "Queue", means: "A list, sorted set or stream of an ordered database.", wide: true, of: (row) => keyLink(row.key) },
   { label: "Type", of: (row) => row.type },
   { label: "Length", number: true, of: (row) => number(row.length) },
-  { label: "Trend", means: "Change in length, averaged over up to a minute.", number: true, of: ({ growth_per_s: rate }) => (rate ? `${rate > 0 ? "+" : ""}${number(rate)}/s` : "steady") },
-  { label: "Waiting workers", means: "Clients waiting in a blocking pop. Busy workers do not count.", number: true, of: (row) => number(row.waiting) },
+  { label: "Trend", means: "Change in length, averaged over up to a minute.", number: true, of: ({ leader, growth_per_s: rate }) => (!leader ? UNKNOWN : rate ? `${rate > 0 ? "+" : ""}${number(rate)}/s` : "steady") },
+  { label: "Waiting workers", means: "Clients waiting in a blocking pop. Busy workers do not count.", number: true, of: (row) => (row.leader ? number(row.waiting) : UNKNOWN) },
   { label: "Leader", means: "The node that executes the database's commands. If there is none, the next command triggers an election.", of: (row) => row.leader ?? "none" },
 ];
 

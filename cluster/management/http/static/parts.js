@@ -4,6 +4,7 @@ import { element, fill } from "./dom.js";
 import { clock } from "./format.js";
 
 const CONSOLES_MAX = 2;
+const LOOPBACK = /^(127\.[\d.]+|localhost|\[::1\]):/;
 
 /** A part of a page with data of its own. If loading fails, it keeps its data and says how old that is. */
 export class Loader {
@@ -27,7 +28,7 @@ export class Loader {
       failure = error;
       this.isForbidden = error.status === 403;
       if (this.isForbidden) this.loadedAt = null;
-      fill(this.told, this.isForbidden ? `Permission denied: ${error.message}` : staleText(error, this.loadedAt));
+      fill(this.told, this.loadedAt ? staleText(error, this.loadedAt) : `${this.isForbidden ? "Permission denied" : "This cannot be read now"}: ${error.message}`);
       this.told.className = this.isForbidden ? "quiet" : "warning";
     }
     this.told.hidden = !failure;
@@ -77,9 +78,10 @@ export function confirmed({ title, text, warning = "", accept }) {
   });
 }
 
-/** A sentence that links to the consoles of a few other nodes, if any are running. */
+/** A sentence that links to the consoles of a few other nodes, if any are running. A loopback port on another machine cannot be opened. */
 export function otherConsoles({ node, nodes }) {
-  const links = nodes.filter((each) => each.id !== node && each.http).slice(0, CONSOLES_MAX).map(({ id, http, address }) => {
+  const isOpen = ({ id, http, address, ending }) => id !== node && http && !ending && (!LOOPBACK.test(http) || LOOPBACK.test(address));
+  const links = nodes.filter(isOpen).slice(0, CONSOLES_MAX).map(({ id, http, address }) => {
     const url = `${location.protocol}//${http.replace(/^(0\.0\.0\.0|\[::\])(?=:)/, address.replace(/:\d+$/, ""))}/`;
     return element("a", { href: url, title: id }, url);
   });

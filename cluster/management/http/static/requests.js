@@ -15,7 +15,7 @@ export class RequestsPage {
     this.parts = [
       new Part("Busiest clients", "/dist/busiest_clients", BUSIEST, busiest, "No client has sent requests in the last seconds."),
       new Part("Hot keys", "/dist/hot_keys", HOT, hottest, "No key was used often in the last 10 s."),
-      slowRequests(),
+      slowRequests(() => this.isAdmin),
       new Part("Large keys", "/dist/large_keys", LARGE, largest, "There are no keys."),
     ];
     this.button = element("button", { type: "button", on: { click: () => this.load() } }, "Refresh");
@@ -28,6 +28,7 @@ export class RequestsPage {
   update(body) {
     const isFirst = !this.members;
     this.members = body.nodes;
+    this.isAdmin = body.is_admin;
     if (isFirst) this.load();
   }
 
@@ -92,7 +93,7 @@ function hottest(answers) {
 }
 
 /** One row per operation and outcome, so that one kind of request cannot hide the others. A button expands a row. */
-function slowRequests() {
+function slowRequests(mayReadTraces) {
   let groups = [];
   const expanded = new Set();
   const expander = ({ kind, similar }) => {
@@ -106,7 +107,7 @@ function slowRequests() {
   };
   const merge = async (answers) => {
     expanded.clear();
-    groups = await withCauses(byKind(slowest(answers)));
+    groups = await withCauses(byKind(slowest(answers).map((row) => ({ ...row, hasTrace: mayReadTraces() }))));
     return groups;
   };
   const column = { label: "Similar", means: "Other slow requests with the same operation and outcome.", of: (row) => (row.similar?.length ? expander(row) : "") };
@@ -133,7 +134,7 @@ function slowest(answers) {
 /** Gives each request its `cause`: why it has failed, or else where the time of a slow one went. */
 async function withCauses(requests) {
   const rows = requests.slice(0, ROWS).map((row) => ({ ...row, cause: row.reason ?? "" }));
-  for (const row of rows.filter((each) => !each.cause && each.took_s >= SLOW_S).slice(0, EXPLAINED_MAX)) {
+  for (const row of rows.filter((each) => each.hasTrace && !each.cause && each.took_s >= SLOW_S).slice(0, EXPLAINED_MAX)) {
     try {
       row.cause = (await get("/actors/sequence", { chain: `0x${row.chain}` })).why;
     } catch (error) {
@@ -177,7 +178,7 @@ const SLOW = [
   { label: "Consistency", means: "How many replicas had to answer: ONE, a majority (QUORUM), or ALL. LINEARIZABLE: a majority that agrees on the order of changes.", of: (row) => row.level || UNKNOWN },
   { label: "Client", means: "Its address, and the name of a Redis client.", of: (row) => row.client || UNKNOWN },
   { label: "Outcome", of: (row) => element("span", { class: row.outcome === "ok" ? "" : "state bad" }, row.outcome) },
-  { label: "Cause", means: `Why the request failed or, for the ${EXPLAINED_MAX} slowest groups, what it waited for. Open any request to see its cause.`, wide: true, of: (row) => visible(row.cause) || UNKNOWN },
+  { label: "Cause", means: `Why the request failed or, for the ${EXPLAINED_MAX} slowest groups, what it waited for. With the scope admin, open any request to see its cause.`, wide: true, of: (row) => visible(row.cause) || UNKNOWN },
   { label: "Keys", wide: true, of: keysOf },
 ];
 
@@ -193,8 +194,8 @@ export function keyLink(name) {
   return database ? element("span", {}, link, element("span", { class: "quiet" }, ` in database ${databaseText(database)}`)) : link;
 }
 
-function requestLink({ chain, op }) {
-  return element("a", { href: `#/request/${chain}` }, op);
+function requestLink({ chain, op, hasTrace }) {
+  return hasTrace ? element("a", { href: `#/request/${chain}` }, op) : op;
 }
 
 function keysOf(row) {

@@ -1,6 +1,6 @@
 // The form that changes the ring: first the plan with its costs, then the question.
 
-import { post } from "./api.js";
+import { get, post } from "./api.js";
 import { element, fill, Table } from "./dom.js";
 import { bytes, number } from "./format.js";
 import { confirmed, failedAction, field } from "./parts.js";
@@ -10,8 +10,6 @@ const RISKS = [
   { option: "--force", argument: "force", words: "accept fewer replicas or too little memory" },
   { option: "--accept-data-loss", argument: "accept_data_loss", words: "accept that writes may be lost" },
 ];
-
-const BEGUN = "The change has begun.";
 
 const KINDS = {
   join: "Add nodes",
@@ -69,20 +67,19 @@ export class ChangeForm {
     const isChanging = Boolean(ring.change);
     this.ring = ring;
     if (isChanging && !this.form.hidden) this.withdraw();
-    if (!isChanging && this.form.hidden && this.outcome.textContent === BEGUN) fill(this.outcome, "");
+    if (ring.epoch > this.outcomeEpoch) fill(this.outcome, "");
     this.form.hidden = isChanging || !isAdmin;
     this.stop.hidden = !isChanging || !isAdmin;
     this.busy.hidden = !this.form.hidden;
     fill(this.busy, isAdmin ? "The next change can begin when this one is complete." : "To change the ring, you need the scope admin.");
-    const known = JSON.stringify(nodes.map((each) => [each.id, each.copies > 0, each.health.level, Boolean(each.error), each.weight]));
+    const known = JSON.stringify([ring.epoch, nodes.map((each) => [each.id, each.copies > 0, each.health.level, Boolean(each.error), each.weight])]);
     if (known === this.known) return;
     if (!this.known && !nodes.some((each) => !each.copies && !each.error)) this.kind.value = "weights"; // no node could join
     this.known = known;
     this.nodes = nodes;
     this.offer();
-    if (!this.planned) return;
-    if (JSON.stringify(this.wish()) === JSON.stringify(this.planned.wish)) this.form.requestSubmit(); // the plan or its refusal is out of date
-    else this.reset();
+    if (JSON.stringify(this.wish()) === JSON.stringify(this.planned?.wish)) this.form.requestSubmit(); // the plan or its refusal is out of date
+    else this.withdraw();
   }
 
   /** Offers the nodes for which the chosen change makes sense. */
@@ -115,6 +112,7 @@ export class ChangeForm {
   forget() {
     this.planned = null;
     this.plan.hidden = true;
+    fill(this.told, "");
   }
 
   /** Drops the plan and the risks that were accepted for it. */
@@ -128,7 +126,6 @@ export class ChangeForm {
 
   reset() {
     this.withdraw();
-    fill(this.told, "");
     fill(this.outcome, "");
   }
 
@@ -163,10 +160,7 @@ export class ChangeForm {
       fill(this.told, `${error.mayHaveEffect ? "The plan could not be made" : "Not possible"}: ${risk ? error.message.replace(risk.option, `“${risk.words}”`) : error.message}`);
       return;
     }
-    if (this.planned !== planned) {
-      if (!this.planned) fill(this.told, "");
-      return;
-    }
+    if (this.planned !== planned) return;
     const { text, moves, bytes: size, costs, lost_partitions: lost, nodes } = planned.made;
     fill(this.told, `${text}: ${number(moves)} replicas move, about ${bytes(size)}. Nothing has changed yet.`);
     const warnings = [...costs, ...(lost ? [`writes may be lost in ${number(lost)} partitions`] : [])];
@@ -185,7 +179,7 @@ export class ChangeForm {
       accept: "Begin",
     });
     if (!answer) return;
-    await this.order("/dist/commit", { ...wish, epoch }, BEGUN);
+    await this.order("/dist/commit", { ...wish, epoch }, "The change has begun.");
   }
 
   async cancel() {
@@ -194,16 +188,16 @@ export class ChangeForm {
     if (answer) await this.order("/dist/cancel", { epoch }, "Cancelled: the ring is as it was before the change.");
   }
 
+  /** The message about an order belongs to the epoch in which the order ended, and goes with it. */
   async order(path, body, done) {
     this.reset();
-    try {
-      await post(path, body);
-      fill(this.outcome, done);
-    } catch (error) {
-      fill(this.outcome, failedAction(error, "Refused"));
-    }
+    const error = await post(path, body).then(() => null, (failure) => failure);
+    const next = { epoch: body.epoch + 1 };
+    this.outcomeEpoch = Infinity;
+    fill(this.outcome, error ? failedAction(error, "Refused") : done);
     this.outcome.scrollIntoView({ block: "center" });
     this.onOrdered();
+    this.outcomeEpoch = (error ? await get("/cluster/ring").catch(() => next) : next).epoch;
   }
 }
 

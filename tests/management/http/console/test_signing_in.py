@@ -3,8 +3,19 @@
 import secrets
 
 import pytest
+import redis
 
-from tests.management.http.console.kit import go_to, hold, running_cluster, search, wait_until
+from tests.management.http.console.kit import (
+    REDIS_PORTS,
+    go_to,
+    hold,
+    on_own_hosts,
+    rows_of,
+    running_cluster,
+    search,
+    value_of,
+    wait_until,
+)
 from tests.management.http.console.provider import running_provider
 
 pytestmark = pytest.mark.browser
@@ -27,11 +38,8 @@ def cluster(provider, tmp_path_factory):
     ):
         (folder / name).write_text(text)
         (folder / name).chmod(0o600)
-    options = (
-        "--auth-file",
-        f"{folder}/auth.toml",
-    )
-    with running_cluster(2, options=options) as running:
+    options = ("--auth-file", f"{folder}/auth.toml", *REDIS_PORTS)
+    with running_cluster(2, options=options, binds=on_own_hosts(2)) as running:
         yield running
 
 
@@ -172,3 +180,90 @@ def test_signing_out_discards_a_draft(page, provider, cluster, token):
     go_to(page, "Keys")
     page.get_by_title(KEY).click()
     page.get_by_label("Value", exact=True).get_by_text(VALUE).wait_for()
+
+
+@pytest.fixture(scope="module")
+def tenants(provider, cluster):
+    """Two tenants have a large key, a hot key and a queue each. Returns the prefixes of one."""
+    token = provider.issue("read", "write")
+    with (
+        redis.from_url(f"redis://:{token}@{cluster['n1'].resp}") as cache,
+        redis.from_url(f"redis://:{token}@{cluster['n1'].resp_ordered}") as ordered,
+    ):
+        for tenant in ("shop", "bank"):
+            cache.set(f"{tenant}:photo", "x" * 500_000)
+            ordered.rpush(f"{tenant}:jobs", *range(5000))
+        cache.mset({"shop:cart": "tea", "bank:cart": "gold"})
+    return ["shop:", "redis-db16:shop:"]
+
+
+def test_a_tenant_finds_and_changes_only_its_own_keys(page, provider, cluster, tenants):
+    page.goto(cluster.url("keys"))
+    sign_in(page, provider.issue("read", "write", key_prefixes=tenants))
+    page.locator(".total").get_by_text("3 keys", exact=True).wait_for()
+    page.get_by_title("shop:jobs").get_by_text("5,000 items").click()
+    page.get_by_role("button", name="Next").click()
+    page.get_by_role("button", name="Previous", disabled=False).wait_for()
+    page.get_by_title("shop:cart").click()
+    page.get_by_role("button", name="Edit").click()
+    page.get_by_role("textbox").fill("coffee")
+    page.get_by_role("button", name="Save").click()
+    value_of(page).get_by_text("coffee").wait_for()
+    assert "bank" not in page.content()
+    assert page.get_by_role("link", name="Follow a read").count() == 0, "that needs admin"
+
+    search(page, "bank")
+    page.get_by_text("No key matches.").wait_for()
+    for address, name in (("YmFuazpjYXJ0", "bank:cart"), ("YmFuazpqb2Jz/16", "bank:jobs")):
+        page.goto(cluster.url(f"keys/{address}"))
+        page.get_by_role("heading", name=name).wait_for()
+        page.get_by_text("You may not see this value").wait_for()
+        assert value_of(page).count() == 0
+
+
+def test_a_tenant_sees_only_its_own_requests_and_queues(page, provider, cluster, tenants):
+    def is_listed():
+        if len(rows_of(page, "Large keys")) < 3:  # a node may reuse an earlier search
+            return page.get_by_role("button", name="Refresh").click()
+        return True
+
+    page.goto(cluster.url("requests"))
+    sign_in(page, provider.issue("read", key_prefixes=tenants))
+    page.get_by_role("region", name="Busiest clients").get_by_text("Permission denied").wait_for()
+    wait_until(page, is_listed)
+    names = [name.split()[0] for name, _ in rows_of(page, "Large keys")]
+    assert names == ["shop:photo", "shop:jobs", "shop:cart"]
+    slow = page.get_by_role("table", name="Slow requests")
+    slow.get_by_text("shop:jobs").first.wait_for()
+    assert "bank" not in page.content()
+    assert "could not be looked up" not in slow.inner_text()
+    assert slow.locator("a[href^='#/request/']").count() == 0, "their pages need admin"
+    go_to(page, "Overview")
+    assert [name for name, *_ in rows_of(page, "Queues")] == ["shop:jobs in database ordered 0"]
+    assert "bank" not in page.content()
+
+
+@pytest.mark.usefixtures("tenants")
+def test_an_administrator_without_the_scope_read_sees_no_key(page, provider, cluster):
+    page.goto(cluster.url("keys"))
+    sign_in(page, provider.issue("admin"))
+    page.get_by_text("You may not see the keys").wait_for()
+    go_to(page, "Requests")
+    for title in ("Hot keys", "Large keys", "Slow requests"):
+        page.get_by_role("region", name=title).get_by_text("Permission denied").wait_for()
+    page.get_by_role("table", name="Busiest clients").wait_for()
+    assert "shop:" not in page.content()
+
+
+def test_the_console_of_another_host_asks_for_its_own_token(page, provider, cluster, token):
+    other = f"http://{cluster['n2'].http}/"
+    page.goto(cluster.url("node/n1"))
+    page.get_by_role("button", name="Stop n1").click()
+    with page.expect_request(f"{other}cluster/overview") as asked:
+        page.get_by_role("dialog").get_by_role("link", name=other).click()
+    assert {"authorization", "referer"}.isdisjoint(asked.value.all_headers())
+    page.get_by_text("This cluster requires a token.").wait_for()
+    sign_in(page, token)
+    page.get_by_text("seen from n2").wait_for()
+    sign_out(page)
+    page.goto(cluster.url())
