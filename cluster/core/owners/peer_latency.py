@@ -62,19 +62,20 @@ class Turns:
     peer that has just answered has warm CPU caches, and so answers more cheaply.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, stream_reads: int = STREAM_READS) -> None:
+        self._stream_reads: Final = stream_reads
         self.current = 0
         """The turn of the last read; see `PeerLatency.order`."""
         self._period_end = -inf
         self._reads = 0
         """Number of reads in the current period."""
-        self._turns_max = STREAM_READS
+        self._turns_max = stream_reads
 
     def next(self, now: float) -> int:
         """Return the turn for a new read."""
         if now >= self._period_end:
-            stream_goes_on = self._reads > STREAM_READS and now < self._period_end + PERIOD_S
-            self._turns_max = 1 if stream_goes_on else STREAM_READS
+            stream_goes_on = self._reads > self._stream_reads and now < self._period_end + PERIOD_S
+            self._turns_max = 1 if stream_goes_on else self._stream_reads
             self._period_end, self._reads = now + PERIOD_S, 0
         self._reads += 1
         if self._reads <= self._turns_max:

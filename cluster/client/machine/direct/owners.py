@@ -3,6 +3,7 @@
 A key can take the direct path only if it has several owners, all of them are connected and healthy,
 and no ring change moves it. The links to these owners are its *way*. A write asks all of them.
 A read asks as many as its level needs, the nearest first. Equally near owners take turns.
+A turn is one round, but longer during a stream of single reads (see `Turns`).
 """
 
 from collections.abc import Iterable, Sequence
@@ -21,10 +22,17 @@ from cluster.client.machine.operation import ReadOperation
 from cluster.client.machine.routing import Router
 from cluster.core.distance import nearest
 from cluster.core.key_limits import DIRECT_BATCH_KEYS_MAX, DIRECT_SHARED_KEYS_MAX
+from cluster.core.owners.peer_latency import Turns
 from cluster.core.replicator.replication.shares import Owners
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.types import Level, NodeId, hash_of
+
+STREAM_READS: Final = 11
+"""More single reads than this in one period of `Turns` stay with their owners. It is prime."""
+
+SHORT_TURNS: Final = 100
+"""This many first turns last one round, or all short-lived clients would ask the same owners."""
 
 
 class _RoundPlan(NamedTuple):
@@ -48,6 +56,9 @@ class OwnerChoice:
         """The cached way of each partition group; empty if the group needs a coordinator."""
         self._plans: dict[tuple[Way, Level], _RoundPlan] = {}
         self._turn = 0
+        self._single_reads: Final = Turns(STREAM_READS)
+        self._keeps_turn = False
+        """Whether the next read asks the same owners as the last one."""
 
     def set_links(self, links: Iterable[ClientLink]) -> None:
         """Replace the usable nodes, and clear everything that was derived from them."""
@@ -110,9 +121,17 @@ class OwnerChoice:
         if level is Level.ONE and (link := self._router.one(first_key)) and link in way:
             # This owner coordinates the key's writes, so it receives them first.
             return DirectReads(need, owners, way, {link: None}, traits, keys_max, need)
-        self._turn += 1
+        if not self._keeps_turn:
+            self._turn += 1
+        self._keeps_turn = False
         asked = readers[self._turn % len(readers)].copy()
         return DirectReads(need, owners, way, asked, traits, keys_max, need)
+
+    def note_single_read(self, now: float) -> None:
+        """Note that a read of one key is sent. In a stream, the next one asks the same owners."""
+        if self._turn >= SHORT_TURNS:
+            before = self._single_reads.current
+            self._keeps_turn = self._single_reads.next(now) == before
 
     def widen(self, round_: DirectRound, way: Way) -> Sequence[ClientLink]:
         """Add the owners that a round must also ask for another key (`way`), and return them."""

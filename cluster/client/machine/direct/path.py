@@ -38,6 +38,7 @@ from cluster.client.machine.direct.owners import OwnerChoice
 from cluster.client.machine.direct.rounds import (
     NOT_SENT,
     AnswerFindings,
+    DirectReads,
     DirectRound,
     Way,
 )
@@ -210,6 +211,8 @@ class DirectQuorums:
         operation, _ = round_.pieces[0]
         if len(round_.pieces) == 1 and not operation.chain:
             operation.chain = round_.chain
+        if type(round_) is DirectReads and len(round_.column) == 1:
+            self._owners.note_single_read(now)
         if round_.is_mixed:
             round_.spread(self._owners.owners_by_key(round_.column))
             round_.separate_at = min(now + TOGETHER_S, round_.half_time_at)

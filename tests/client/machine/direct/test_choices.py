@@ -2,6 +2,9 @@
 
 import random
 from collections import Counter
+from itertools import chain, groupby, pairwise
+
+import pytest
 
 from cluster.client.machine.direct.choice import (
     DIRECT_BYTES_MAX,
@@ -10,7 +13,7 @@ from cluster.client.machine.direct.choice import (
     PathChoice,
     suits_direct_path,
 )
-from cluster.client.machine.direct.owners import OwnerChoice
+from cluster.client.machine.direct.owners import SHORT_TURNS, STREAM_READS, OwnerChoice
 from cluster.client.machine.direct.unsent import UnsentRounds
 from cluster.client.machine.in_flight.requests import Requests
 from cluster.client.machine.links import ClientLink
@@ -18,6 +21,7 @@ from cluster.client.machine.operation import ReadOperation, WriteOperation
 from cluster.client.machine.output import Actions
 from cluster.client.machine.routing import Router
 from cluster.core.backoff import RetryDelays
+from cluster.core.owners.peer_latency import PERIOD_S
 from cluster.core.types import Level
 from tests.client.kit.fakes import ring_of, stamp_at
 
@@ -92,6 +96,30 @@ def test_owners_take_turns_at_reads():
     [way] = owners.ways_of([b"k"])
     rounds = [owners.new_round((ReadOperation, Level.QUORUM, False), way, b"k") for _ in way]
     assert Counter(link for each in rounds for link in each.asked) == dict.fromkeys(way, 2)
+
+
+def asked_by_reads(count, pause_s):
+    """Return the owners that each of some sequential reads asks, after the first short turns."""
+    owners, asked = owners_with(NODES), []
+    [way] = owners.ways_of([b"k"])
+    for number in range(SHORT_TURNS + count):
+        round_ = owners.new_round((ReadOperation, Level.QUORUM, False), way, b"k")
+        owners.note_single_read(number * pause_s)
+        asked.append(frozenset(link.node_id for link in round_.asked))
+    assert all(first != second for first, second in pairwise(asked[:SHORT_TURNS]))
+    return asked[SHORT_TURNS:]
+
+
+def test_quick_sequential_reads_stay_with_their_owners_for_a_turn():
+    asked = asked_by_reads(1200, PERIOD_S / 99.5)
+    lengths = [len([*turn]) for _, turn in groupby(asked)]
+    assert lengths[: STREAM_READS - 1] == [1] * (STREAM_READS - 1)
+    assert set(lengths[STREAM_READS:-1]) == {100}
+    assert Counter(chain(*asked)) == pytest.approx(dict.fromkeys(NODES, 800), rel=0.05)
+
+
+def test_rare_reads_ask_other_owners_each_time():
+    assert all(first != second for first, second in pairwise(asked_by_reads(30, PERIOD_S / 5)))
 
 
 def test_different_single_keys_share_a_round_until_it_leaves():
