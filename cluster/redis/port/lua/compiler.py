@@ -1,4 +1,4 @@
-"""Compiles Lua to bytecode, which is much quicker to load into a new state than the source.
+"""Compiles Lua to bytecode, which is much quicker to load into a state than the source.
 
 The compiler has a state of its own, so a run is the same whether its script was cached or not.
 Lua does not verify bytecode, so the only bytecode that a run may load is the output of this module.

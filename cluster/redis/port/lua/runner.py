@@ -1,14 +1,13 @@
 """Runs one Lua script.
 
-Each run has a Lua state of its own, so scripts cannot disturb each other. A script sees the
-functions of Lua that only compute, the libraries of Redis, and `redis.call`. Its memory is limited,
-and so is its work: instructions, calls and converted values all count as steps.
+Each run has its own globals and libraries, and shares its Lua state with no other run at the time,
+so scripts cannot disturb each other. A script sees the functions of Lua that only compute, the
+libraries of Redis, and `redis.call`. Its memory is limited, and so is its work: instructions, calls
+and converted values all count as steps.
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from functools import cache
 from hashlib import sha1
-from importlib import resources
 from math import floor
 from typing import Any, Final, TypeAlias
 
@@ -39,8 +38,9 @@ from cluster.redis.port.lua.bridge import (
     TooDeepError,
     truncated,
 )
-from cluster.redis.port.lua.compiler import CompileError, bytecode_of_script, compile_lua
+from cluster.redis.port.lua.compiler import CompileError, bytecode_of_script
 from cluster.redis.port.lua.replies import fields_of, from_lua, to_lua
+from cluster.redis.port.lua.states import LuaState, give_back, take_state
 
 ON_ONE_KEY: Final = ScriptLimits()
 TICK_INSTRUCTIONS: Final = 1_000
@@ -57,7 +57,6 @@ REFUSALS_MAX: Final = 16
 Call: TypeAlias = Callable[[list[bytes]], Answer]
 """Executes a command of a script."""
 
-_SANDBOX: Final = resources.files(__package__).joinpath("sandbox.lua").read_bytes()
 _LIBRARIES: Final[Mapping[bytes, Library]] = {
     b"bit": bit.FUNCTIONS,
     b"cjson": cjson.FUNCTIONS,
@@ -112,24 +111,19 @@ def run_script(
         return Problem("ERR scripts need the extra `lua` at this node: pip install lupa")
     if limits.memory_bytes < MEMORY_VALUES * value_max:
         limits = attrs.evolve(limits, memory_bytes=MEMORY_VALUES * value_max)
-    lua = lua51.LuaRuntime(
-        encoding=None,
-        attribute_filter=_nothing,
-        register_eval=False,
-        register_builtins=False,
-        unpack_returned_tuples=True,
-        max_memory=0,  # the sandbox sets it
-    )
-    bridge = Bridge(lua, lua51.lua_type, limits, spend)
+    state = take_state()
+    bridge = Bridge(state.lua, lua51.lua_type, limits, spend)
     host = _Host(bridge, call, seed, version)
     if len(source) + sum(map(len, arguments)) > limits.memory_bytes:
         return host.too_large
 
+    is_reusable = False  # an error may leave the hook or the memory limit in place
     try:
         bridge.spend(START_STEPS + len(source) // SOURCE_STEP_BYTES)
         bytecode = bytecode_of_script(source)
         given = bytecode, keys, arguments
-        answer = None if only_compiles else host.answer_of(source, *host.run(lua, *given))
+        answer = None if only_compiles else host.answer_of(source, *host.run(state, *given))
+        is_reusable = True
     except CompileError as error:
         answer = Problem(f"ERR Error compiling script (new function): {error}")
     except lua51.LuaMemoryError:
@@ -144,6 +138,8 @@ def run_script(
         bridge.close()
         if host.fault is not None:
             raise host.fault
+    if is_reusable:
+        give_back(state)
     for refusal, text in host.refusals.items():
         limits.on_refusal(refusal, text, sha_of(source))
     return host.as_error_of_script(answer) if isinstance(answer, Problem) else answer
@@ -152,12 +148,6 @@ def run_script(
 def sha_of(source: bytes) -> str:
     """The name of a script for EVALSHA."""
     return sha1(source, usedforsecurity=False).hexdigest()
-
-
-@cache
-def _sandbox() -> bytes:
-    """The sandbox, compiled once: that takes longer than most scripts."""
-    return compile_lua(_SANDBOX, b"=sandbox")
 
 
 class _Host:
@@ -208,17 +198,17 @@ class _Host:
         return Problem(f"OOM {limits.too_large}", is_limit=True, cause=limits.memory_cause)
 
     def run(
-        self, lua: Any, bytecode: bytes, keys: Sequence[bytes], arguments: Sequence[bytes]
+        self, state: LuaState, bytecode: bytes, keys: Sequence[bytes], arguments: Sequence[bytes]
     ) -> Any:
-        """Set up the sandbox in a new state, and run a script there; see `answer_of`."""
+        """Set up the sandbox in a state, and run a script there; see `answer_of`."""
         bridge, limits = self._bridge, self._bridge.limits
         functions = self.call, self.call_with, self.tick, bridge.limit_memory, self.note_limit
         maxima = TICK_INSTRUCTIONS, patterns.WORK_MAX, limits.memory_bytes
         errors = limits.too_slow.encode(), limits.too_large.encode()
         version = self._version.value, self._version.number
-        sandbox = lua.execute(_sandbox(), *functions, *maxima, *errors, *version)
+        sandbox = state.sandbox(*functions, *maxima, *errors, *version)
         run, bridge.null, bridge.is_negative_zero = sandbox
-        return run(lua.compile(bytecode), bridge.sequence(keys), bridge.sequence(arguments))
+        return run(state.lua.compile(bytecode), bridge.sequence(keys), bridge.sequence(arguments))
 
     def answer_of(self, source: bytes, is_done: bool, result: Any, line: int) -> Answer:
         """The answer for what the sandbox has returned."""
@@ -367,11 +357,6 @@ _OWN: Final[Mapping[bytes, Callable[[_Host, Sequence[Any]], Sequence[Any]]]] = {
     b"sha1hex": _Host.sha1hex,
     b"status_reply": _Host.status_reply,
 }
-
-
-def _nothing(*_: Any) -> Any:
-    """Refuse a script the attributes of Python objects."""
-    raise AttributeError("scripts cannot access Python objects")
 
 
 def _failure(bridge: Bridge, raised: Any) -> str:

@@ -1,4 +1,7 @@
--- What a script sees of Lua and Redis. `runner.py` runs this first, in each new state.
+-- What a script sees of Lua and Redis. `runner.py` runs this before each script.
+--
+-- A state runs many scripts in turn. So this file sets no global, and creates every table that a
+-- script can reach: otherwise a script could affect the next one.
 --
 -- python(library, name, ...) calls a function in Python; it returns true and the results, or false
 -- and an error. limit_memory(is_limited) switches the limit; note_limit(error) reports any limit.
@@ -8,6 +11,14 @@ local python, python_with, tick, limit_memory, note_limit, instructions, work, m
 local getinfo, sethook = debug.getinfo, debug.sethook
 local error, pcall, type, select, tonumber, tostring = error, pcall, type, select, tonumber, tostring
 local find, gsub = string.find, string.gsub
+
+local function copy_of(library)
+  local copy = {}
+  for name, value in next, library do copy[name] = value end
+  return copy
+end
+local string, table, math = copy_of(string), copy_of(table), copy_of(math)
+debug.getmetatable(python).__metatable = false  -- all Python objects of the state share it
 
 -- The line of the script that is running. A tail call has left its line.
 local function line()
@@ -233,6 +244,7 @@ local function run(script, keys, arguments)
   rawset(seen, 'KEYS', keys)
   rawset(seen, 'ARGV', arguments)
   setfenv(script, seen)
+  debug.setmetatable('', {__index = string})
   sethook(hook, '', instructions)
   watch_garbage()
   local failed_at = 1
@@ -245,6 +257,7 @@ local function run(script, keys, arguments)
   is_running = false
   limit_memory(false)
   sethook()
+  debug.setmetatable('', nil)
   return is_done, result, failed_at
 end
 
