@@ -6,6 +6,7 @@ so that a client cannot lock out others behind the same address.
 """
 
 import ipaddress
+from functools import lru_cache
 from typing import Final
 
 import attrs
@@ -55,6 +56,7 @@ class FailedAttempts:
         return len(self._places)
 
 
+@lru_cache(maxsize=PLACES_MAX)  # each HTTP request asks, and parsing is slow
 def place_of(remote: str) -> str:
     """Return the host of an address or, for IPv6, its network."""
     host = remote.rpartition(":")[0] if not remote.endswith("]") else remote

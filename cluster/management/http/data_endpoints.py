@@ -54,7 +54,7 @@ class DataEndpoints:
 
     async def get(self, request: Request) -> Response:
         """Answer with the value of a key, or with 304 if the client has that version already."""
-        if request.url.path == CACHE_PATH:
+        if request.scope["path"] == CACHE_PATH:
             raise InvalidKey("the key is missing; /v1/cache without a / at its end lists keys")
         given = Arguments("get", query_of(request))
         given.allow("consistency")

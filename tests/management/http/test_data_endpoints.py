@@ -110,6 +110,7 @@ KEYS = [
     ("/v1/cache/%C3%A9+%E6%97%A5", "é+日".encode()),
     ("/v1/cache/%ff%fe", b"\xff\xfe"),
     ("/v1/cache/a%3Fttl=1%23x", b"a?ttl=1#x"),
+    ("/v1/cache/%0A", b"\n"),
 ]
 
 

@@ -1,6 +1,7 @@
 """Serves HTTP/1.1 and 1.0 with h11: one request after the other, also pipelined ones."""
 
 import re
+from contextlib import nullcontext
 from http import HTTPStatus
 from typing import Any, Final
 
@@ -83,7 +84,8 @@ async def _next_request(
     http_connection.hear()
     status = _HEAD_TIMEOUT
     message = "timed out reading the request headers"
-    with http_connection.quiet(HEAD_S):
+    # Most heads arrive in one piece, and need no timeout.
+    with nullcontext() if _END_OF_HEAD.search(received) else http_connection.quiet(HEAD_S):
         try:
             event = await _read_head(http_connection, connection, received)
         except h11.RemoteProtocolError as error:
@@ -130,9 +132,13 @@ async def _read_head(
         if event is not h11.NEED_DATA:
             break
         received = await http_connection.receive(HEAD_PIECE_BYTES)
-    if isinstance(event, h11.Request) and {name for name, _ in event.headers} >= _FRAMINGS:
+    if isinstance(event, h11.Request) and _framings_of(event) == _FRAMINGS:
         raise h11.RemoteProtocolError("it has both Content-Length and Transfer-Encoding")
     return event
+
+
+def _framings_of(request: h11.Request) -> set[bytes]:
+    return _FRAMINGS.intersection([name.lower() for name, _ in request.headers.raw_items()])
 
 
 async def _answer(
@@ -146,6 +152,8 @@ async def _answer(
         **scope_of(version, request.method, target, [*request.headers]),
         **http_connection.scope,
     }
+    if not (_framings_of(request) or connection.they_are_waiting_for_100_continue):
+        connection.next_event()  # the end of the request, so there is no body to wait for
     return await answer(http_connection, app, scope, _Http1Exchange(http_connection, connection))
 
 
@@ -165,6 +173,8 @@ class _Http1Exchange:
 
     async def receive(self) -> bytes | None:
         connection = self._connection
+        if connection.their_state not in _UNREAD:
+            return None
         if connection.they_are_waiting_for_100_continue:
             go_on = h11.InformationalResponse(status_code=100, headers=[])
             await self._http_connection.send(connection.send(go_on))
