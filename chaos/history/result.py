@@ -70,6 +70,27 @@ class RunEvent:
     frames: int | None = None
 
 
+@attrs.frozen(kw_only=True)
+class FaultRow:
+    """What one fault of a drill did to the calls that ended before the next fault began.
+
+    Attributes:
+        fault: its description.
+        accepted: the calls that succeeded.
+        failed: the calls that returned an error.
+        lost: accepted writes and jobs that were missing later; None if that is unknown.
+        repeated: jobs that were queued or taken more than once; None if that is unknown.
+        longest_pause_s: the longest that a client waited for a success, including its retries.
+    """
+
+    fault: str
+    accepted: int
+    failed: int
+    lost: int | None
+    repeated: int | None
+    longest_pause_s: float
+
+
 @attrs.frozen
 class FailedCall:
     """A call of a client that has raised: its start, a description, and its id in traces."""
@@ -136,6 +157,8 @@ class Run:
         own_calls: the newest calls of the clients that have no operations in the history.
         failed_calls: the last calls that have raised.
         events: faults, crashes, ring changes and phases, by their start.
+        fault_rows: the result of a drill.
+        ports: the nodes' ports for clients by name, each with whether the run has checked it.
         flows: the frames around the violations, and the last ones.
         members: (when, node, state) for every change of a node's state.
         counters: sums of the counters of all nodes, at the end.
@@ -159,6 +182,8 @@ class Run:
     own_calls: tuple[OwnCall, ...] = ()
     failed_calls: tuple[FailedCall, ...] = ()
     events: tuple[RunEvent, ...] = ()
+    fault_rows: tuple[FaultRow, ...] = ()
+    ports: dict[str, bool] = attrs.field(factory=dict)
     flows: tuple[Flow, ...] = ()
     members: tuple[tuple[float, str, str], ...] = ()
     counters: dict[str, float] = attrs.field(factory=dict)
@@ -197,6 +222,7 @@ class Run:
             "outcomes": self.outcomes,
             "violations": [_violation(each) for each in self.violations],
             "events": [attrs.asdict(each) for each in self.events],
+            "fault_rows": [attrs.asdict(each) for each in self.fault_rows],
             "members": [list(each) for each in self.members],
             "history": [row | {"chain": f"{row['chain']:x}"} for row in self.history.as_json()],
             "transactions": [str(each) for each in self.transactions],

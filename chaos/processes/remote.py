@@ -14,23 +14,28 @@ import contextlib
 import math
 import time
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
+from itertools import pairwise
 from typing import Any, ClassVar, Final
 
 import attrs
 import trio
 
 from chaos.checkers.nodes.bounds import GaugeSample
+from chaos.clients.ordered.backups import export
+from chaos.clients.redis.link import RedisLink, RedisUse
 from chaos.errors import NotPossible
 from chaos.processes import watch
 from chaos.processes.orders import Arguments, OrderQueue, RemoteNode
+from chaos.processes.redis_streams import RealRedisStream, dial_redis, open_with_faults
 from chaos.world import World
-from chaos.world.base import Stop
+from chaos.world.base import HeldRows, Stop
 from cluster.client import Cache, connect
 from cluster.client.control.link import ask_node
 from cluster.client.values import encode_prefix
+from cluster.config.redis_ports import PortKind
 from cluster.core.telemetry.calls import Call
 from cluster.environment import RealEnvironment, random_stream
 from cluster.errors import ClusterError, InternalError, Unavailable
@@ -103,7 +108,10 @@ class RemoteWorld(World):
         """Holds the frames of the scenario's own clients until all orders are in force."""
         self._crashes: Final[dict[tuple[int, str], int]] = {}
         """How many crashes of each actor are known, by process id and actor."""
+        self._statuses: Final[dict[str, Any]] = {}
+        """The first `status` of each node, which has the addresses of its Redis ports."""
         super().__init__(seed, tuple(each.id for each in nodes), nursery)
+        self._redis_use = RedisUse(self.key_prefix, access.token)
         self._table.on_hit = self.traces.hits.append
         self.traces.start_s = self._started_at
         self.traces.anchor_s = time.time() - self._started_at  # noqa: TID251 - this world is real
@@ -182,17 +190,28 @@ class RemoteWorld(World):
                 totals.update(watch.counters(await self.ask(name, "stats")))
         return dict(totals)
 
-    async def all_reached(self) -> None:
-        """Wait until every node reaches all others.
+    async def all_reached(self, patience_s: float = REACHED_S) -> None:
+        """Wait until every node reaches all others, and learn how they serve Redis clients.
 
         Raises:
             LaunchError: they did not in time.
         """
-        deadline_s = self.now_s() + REACHED_S
+        deadline_s = self.now_s() + patience_s
         while missing := await self.why_unwell():
             if self.now_s() > deadline_s:
                 raise LaunchError(f"the cluster did not form: {'; '.join(missing)}")
             await trio.sleep(POLL_S)
+        await self._learn_ports()
+
+    async def _learn_ports(self) -> None:
+        for node in self.nodes:
+            self._statuses[node] = await self.local_status(node)
+        statuses = self._statuses.values()
+        self.redis_ports = [port for port in PortKind if all(x.get(port) for x in statuses)]
+        options = [each.get("options", {}) for each in statuses]
+        self.begins_readonly = any(x.get("--read-consistency") == "ONE" for x in options)
+        caches = {number for x in options for number in x.get("--resp-evict", "none").split(",")}
+        self.cache_databases = [*map(int, caches - {"none"})]
 
     async def _keep_sampling(self) -> None:
         while True:
@@ -311,6 +330,45 @@ class RemoteWorld(World):
         options["prefix"] = self.key_prefix.encode() + encode_prefix(options.get("prefix", ""))
         options.setdefault("token", self._access.token)
         return connect(*(each.ws for each in self._processes()), environment=environment, **options)
+
+    @asynccontextmanager
+    async def redis_link(self, name: str) -> AsyncIterator[RedisLink]:
+        """Return the connection of a Redis client. Its faults are applied in this process."""
+        if not self.redis_ports:
+            raise NotPossible(f"Redis clients such as {name} need nodes with resp or resp_ordered")
+        rng = random_stream(self.seed, name)
+
+        def dial(node: str, port: PortKind) -> AbstractAsyncContextManager[RealRedisStream]:
+            detour = partial(open_with_faults, self._table, rng, self.spawn, name, node)
+            return dial_redis(self._statuses[node][port], self._access.trust, detour)
+
+        link = RedisLink(dial, lambda: [*self._statuses], rng, self.redis_ports, self._redis_use)
+        try:
+            yield link
+        finally:
+            await link.close()
+
+    def led_databases(self) -> list[int]:
+        """Return the ordered databases of the run's workloads."""
+        return [*self._used]
+
+    async def _compare_rows(self, database: int) -> HeldRows:
+        """Compare the run's keys in each owner's own copy. Other rows cannot be seen from here."""
+        held = {}
+        try:
+            for node in (await self.ask(self.someone(), "ring", database=database))["owners"]:
+                if node in self.up():
+                    ask = partial(self.ask, node, rescue=True)
+                    held[node] = await export(ask, database, self.key_prefix)
+        except ClusterError as error:
+            return HeldRows([f"the rows cannot be compared: {error}"], [], [], math.inf)
+        differences = [
+            f"{one} and {other} differ in {key!r:.80}"
+            for one, other in pairwise(held)
+            for key in sorted({*held[one], *held[other]})
+            if held[one].get(key) != held[other].get(key)
+        ]
+        return HeldRows(differences, [], [], math.inf)
 
     def _called(self, client: str, call: Call) -> None:
         call.key = call.key.removeprefix(self.key_prefix.encode())  # as in the history

@@ -2,7 +2,7 @@
 
 The run leaves the cluster as it found it. Its keys and the ids of its faults begin with a random
 prefix, by which `clean_up` removes them. Its faults are leases that it renews, so they also end if
-this process is killed. If a node has lost one of them, the run ends, because its result would claim
+this machine fails. If a node has lost one of them, the run ends, because its result would claim
 a fault that was not in force. Traces are copied from the nodes' memory.
 """
 
@@ -10,6 +10,8 @@ import re
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
+from itertools import batched, cycle
 from pathlib import Path
 from typing import Any, Final, NoReturn
 
@@ -18,15 +20,22 @@ import trio
 
 from actors.calls import ClockCheck
 from actors.tracing import TraceLog, write_ring
+from chaos.checkers.ordered.queues import PUT_BACK_S
+from chaos.clients.ordered.backups import export
+from chaos.clients.redis.link import Command, ErrorReply, RedisLink, RedisUse
 from chaos.errors import NotPossible
 from chaos.processes import watch
 from chaos.processes.orders import Arguments, RemoteNode
+from chaos.processes.redis_streams import dial_redis
 from chaos.processes.remote import ANSWER_TIMEOUT_S, PERIOD_S, NodeAccess, RemoteWorld
 from chaos.world.names import Names, Selection, select
+from chaos.world.settling import NAMED_MAX
 from cluster.client import connect
-from cluster.environment import RealEnvironment
-from cluster.errors import ClusterError
+from cluster.core.reserved_keys import DATABASES, database_label
+from cluster.environment import RealEnvironment, random_stream
+from cluster.errors import ClusterError, Unavailable
 from cluster.gateway.topics import NUMBER_MAX
+from cluster.launch import LaunchError
 from cluster.management.active_faults import NOT_RESTARTED, NOTE, NOTE_TIMEOUT_S, PART
 from cluster.net.websocket.transport import WebSocketTransport
 from cluster.services.vocabulary import VOCABULARY
@@ -37,6 +46,11 @@ COPY_TRACE_S: Final = 2.0
 TRACE_RECORDS_MAX: Final = 500_000
 """The newest records of each node that are kept."""
 CLEAN_UP_S: Final = 30.0
+POPS_RETURN_S: Final = PUT_BACK_S + 2
+"""Seconds within which an unconfirmed pop is undone, which creates its queue again."""
+DELETED_AT_ONCE: Final = 100
+HEALTHY_S: Final = 10.0
+"""How long a run waits for a cluster that is not healthy."""
 NODE_FAULTS: Final = {
     "lag": "lag {node} by {ms} ms",
     "skew": "skew {node} by {ms:+} ms",
@@ -143,8 +157,8 @@ class TargetWorld(RemoteWorld):
         self._leases: Final[dict[str, dict[str, Arguments]]] = {each.id: {} for each in nodes}
         """The orders of the faults that must be in force, by node and id."""
         self._has_lost_fault = False
-        super().__init__(seed, nodes, nursery, access)
         self.key_prefix = key_prefix
+        super().__init__(seed, nodes, nursery, access)
         self.may_evict = any(each.may_evict for each in nodes)
         for node in nodes:
             self._all_skews.add(node.clock_offset_ms)
@@ -168,6 +182,20 @@ class TargetWorld(RemoteWorld):
 
     async def _check_idle_silence(self, _: float) -> None:
         self._record_skipped("idle silence: other clients may use these nodes")
+
+    async def _ordered_databases(self) -> list[int]:
+        """Return the ordered databases that the run may have written."""
+        if not (used := self._redis_use.databases.intersection(DATABASES)):
+            return []
+        logs = [log for node in self.nodes for log in (await self.local_status(node))["logs"]]
+        return sorted(used.intersection(log["database"] for log in logs))
+
+    async def _why_logs_apart(self) -> str:
+        """Compare only the run's keys, since other clients keep the logs growing."""
+        for database in await self._ordered_databases():
+            if differences := (await self._compare_rows(database)).differences:
+                return f"in database {database_label(database)}, {differences[0]}"
+        return ""
 
     # ------------------------------------------------------------------ faults
 
@@ -243,9 +271,13 @@ class TargetWorld(RemoteWorld):
 
     # ------------------------------------------------------------------ traces
 
-    async def all_reached(self) -> None:
+    async def all_reached(self, patience_s: float = HEALTHY_S) -> None:
         """Wait until every node reaches all others, and begin to copy their traces."""
-        await super().all_reached()
+        try:
+            await super().all_reached(patience_s)
+        except LaunchError:
+            why = "; ".join((await self.why_unwell())[:NAMED_MAX])
+            raise NotPossible(f"the cluster is not healthy: {why}. Run hypercache doctor") from None
         for node in self.nodes:
             page = await self.ask(node, "trace", from_seq=NUMBER_MAX)
             self._next_seq[node] = page["next_seq"]
@@ -275,7 +307,15 @@ class TargetWorld(RemoteWorld):
 
     # ------------------------------------------------------------------ the end
 
-    async def clean_up(self, folder: Path) -> list[str]:
+    async def clean_up_after_kill(self) -> None:
+        """Clean up after a run with the same prefix, of which nothing else is known."""
+        self._redis_use.databases.update(DATABASES)
+        await self.clean_up(None)
+        await trio.sleep(POPS_RETURN_S)
+        await self._learn_ports()
+        await self.clean_up(None)
+
+    async def clean_up(self, folder: Path | None) -> list[str]:
         """Remove the run's faults and keys, and save the traces. Return what may be left."""
         left: list[str] = []
 
@@ -286,7 +326,7 @@ class TargetWorld(RemoteWorld):
                 left.append(f"{node} may keep faults for up to {LEASE_S:g} s: {error}")
             with trio.move_on_after(ANSWER_TIMEOUT_S), suppress(ClusterError):
                 await self._copy_trace(node)  # else its trace ends a little earlier
-            if node in self._copies:
+            if folder and node in self._copies:
                 write_ring(self._copies[node], folder / f"{node}.trace")
 
         async with trio.open_nursery() as nursery:
@@ -296,7 +336,43 @@ class TargetWorld(RemoteWorld):
             left.append(
                 f"keys may be left ({why}): run hypercache clear --prefix {self.key_prefix}"
             )
+        if self.redis_ports and (why := await self._remove_ordered_keys()):
+            left.append(f"keys may be left ({why}): delete {self.key_prefix}* at the ordered port")
         return left
+
+    async def _remove_ordered_keys(self) -> str:
+        """Like `_remove_keys`, in the ordered databases."""
+        if any(each.confirmed_s > 0 for each in self.recorded):
+            await trio.sleep(POPS_RETURN_S)
+        deadline_s = self.now_s() + CLEAN_UP_S
+        for node in cycle(self.nodes):
+            try:
+                deleted = [await self._delete_in(x, node) for x in await self._ordered_databases()]
+                why = "they are still being deleted" if any(deleted) else ""
+            except ClusterError as error:
+                why = str(error)
+            if not why or self.now_s() > deadline_s:
+                break
+            await trio.sleep(PERIOD_S)
+        return why
+
+    async def _delete_in(self, database: int, node: str) -> bool:
+        """Delete the run's keys in an ordered database, and return whether it had any."""
+        keys = await export(partial(self.ask, node), database, self.key_prefix)
+        port = self.redis_ports[-1]
+        address, use = self._statuses[node][port], RedisUse(self.key_prefix, self._access.token)
+        rng = random_stream(self.seed, "clean-up")
+        link = RedisLink(lambda *_: dial_redis(address, self._access.trust), tuple, rng, use=use)
+        select: Command = ["SELECT", port.databases.index(database)]
+        try:
+            for some in batched(keys, DELETED_AT_ONCE, strict=False):
+                await link.open(node, [port])
+                for answer in await link.ask([select, ["DEL", *some]], ANSWER_TIMEOUT_S):
+                    if isinstance(answer, ErrorReply):
+                        raise Unavailable(answer.text)
+        finally:
+            await link.close()
+        return bool(keys)
 
     async def _remove_keys(self) -> str:
         """Delete until no node holds a key of the run. Return why that has failed, if it has."""
@@ -310,8 +386,7 @@ class TargetWorld(RemoteWorld):
             async with connected as cache:
                 while True:
                     try:
-                        await cache.clear("")
-                        # It spares held locks, and may miss a key that only one owner has.
+                        # `clear` would spare held locks, and miss a key that only one owner has.
                         rest = {key for x in self.nodes for key in await self._versions_at(x)}
                         if not rest:
                             return ""

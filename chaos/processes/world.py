@@ -10,8 +10,8 @@ from actors import InjectedCrash
 from chaos.processes.orders import PAUSE, RESUME
 from chaos.processes.remote import COUNT, NodeAccess, RemoteWorld
 from chaos.world.base import CRASHED
+from cluster.config.redis_ports import PortKind
 from cluster.launch import LocalCluster, NodeProcess
-from cluster.plugins import StreamTransport
 
 TRACE_SUFFIX: Final = ".trace"
 
@@ -25,7 +25,7 @@ class ProcessWorld(RemoteWorld):
         local: LocalCluster,
         nursery: trio.Nursery,
         trace_dir: Path,
-        streams: StreamTransport | None = None,
+        access: NodeAccess | None = None,
     ) -> None:
         """Take over a cluster that is ready.
 
@@ -34,13 +34,13 @@ class ProcessWorld(RemoteWorld):
             local: the cluster; its nodes were started with `--chaos`.
             nursery: runs the background tasks.
             trace_dir: where the nodes write their traces.
-            streams: the transport of the nodes, for clients and control requests; None: TCP.
+            access: how clients and control requests reach the nodes.
         """
         self._local: Final = local
         self._trace_dir: Final = trace_dir
         self._lives: Final[dict[str, int]] = {}
         self._ended_on_purpose: Final[set[int]] = set()
-        super().__init__(seed, local.nodes, nursery, NodeAccess(streams=streams))
+        super().__init__(seed, local.nodes, nursery, access or NodeAccess())
         for process in local.nodes:
             self.spawn(self._watch, process)
 
@@ -117,6 +117,8 @@ class ProcessWorld(RemoteWorld):
         for fault_id, rule in self._active_rules.items():
             if node in rule.sources | rule.targets:
                 self._begin(fault_id, rule, *sorted(rule.sources | rule.targets))
+        if self.redis_ports:
+            self._statuses[node] = {port: getattr(process, port) for port in PortKind}
 
     def _keep_trace(self, node: str) -> None:
         """Rename the trace of the last process, since the next one overwrites the file."""

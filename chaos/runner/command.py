@@ -130,8 +130,13 @@ def _show_what_happened(run: Run) -> None:
     calls = sum(run.calls.values())
     if calls > counts.total():
         _say(f"  {counted(calls, 'call')}: {_listed(run.calls)}")
+    if run.ports:
+        unused = ", ".join(name for name, is_checked in run.ports.items() if not is_checked)
+        used = ", ".join(name for name, is_checked in run.ports.items() if is_checked)
+        _say(f"  ports checked: {used or 'none'}" + (f"; not checked: {unused}" if unused else ""))
     _show_faults(run)
     _show_violations(run)
+    _show_fault_rows(run)
     if run.error and run.failed_calls:
         _say("  the last failed calls")
         files = sorted(Path(run.trace_dir).glob("*.trace")) if run.trace_dir else []
@@ -172,16 +177,29 @@ def folded(error: str, scenario: str) -> list[str]:
 
 def _show_faults(run: Run) -> None:
     _say(f"  {counted(len(run.faults), 'fault')}")
-    for each in run.faults[:FAULTS_SHOWN]:
+    listed = [] if run.fault_rows else run.faults
+    for each in listed[:FAULTS_SHOWN]:
         end = "to the end" if each.end_s is None else f"to {each.end_s:.3f} s"
         hit = "" if each.frames is None else f" (frames hit: {each.frames})"
         _say(f"    {each.at_s:9.3f} s {end:>16}  {each.text}{hit}")
-    if len(run.faults) > FAULTS_SHOWN:
+    if len(listed) > FAULTS_SHOWN:
         _say(f"    ... and {len(run.faults) - FAULTS_SHOWN} more")
     for each in [each for each in run.faults if each.frames == 0][:FAULTS_SHOWN]:
         _say(f"  warning: no frame was affected by {each.text}, started at {each.at_s:.3f} s")
     for text in skipped_checks(run):
         _say(f"  {NOT_LOOKED_AT}{text}")
+
+
+def _show_fault_rows(run: Run) -> None:
+    if not run.fault_rows:
+        return
+    width = max(len(each.fault) for each in run.fault_rows)
+    _say()
+    _say(f"  {'fault':{width}}  accepted  failed  lost  repeated  longest pause")
+    for each in run.fault_rows:
+        lost, repeated = ("?" if x is None else x for x in (each.lost, each.repeated))
+        counts = f"{each.accepted:8}  {each.failed:6}  {lost:>4}  {repeated:>8}"
+        _say(f"  {each.fault:{width}}  {counts}  {each.longest_pause_s:11.2f} s")
 
 
 def _show_violations(run: Run) -> None:

@@ -19,7 +19,7 @@ import trio
 
 from chaos.errors import ScenarioError
 from chaos.history.result import Run, Verdict
-from chaos.processes.remote import LOOK_TIMEOUT_S, RemoteWorld
+from chaos.processes.remote import LOOK_TIMEOUT_S, NodeAccess, RemoteWorld
 from chaos.processes.world import TRACE_SUFFIX, ProcessWorld
 from chaos.runner.command import on_interrupt
 from chaos.runner.files import keep
@@ -28,9 +28,13 @@ from chaos.runner.scenario import INTERRUPTED, Scenario, ScenarioStage, judged
 from chaos.runner.unawaited import awaited
 from chaos.simulated.watch import Stuck
 from chaos.simulated.world import checked_options, with_unit
+from cluster.cli.running import tls_context
+from cluster.cli.shell import ClientOptions
 from cluster.config import Config
+from cluster.config.redis_ports import PortKind
 from cluster.errors import ConfigError
 from cluster.launch import LaunchError, launch_cluster
+from cluster.net.tls.trust import ClientTrust
 from cluster.parsing.option_table import Option, options_of
 from cluster.parsing.plugin_classes import plugin_of
 from cluster.plugins import StreamTransport
@@ -56,6 +60,7 @@ def run_processes(
     trace_dir: str | Path | None = None,
     trace: bool = False,
     horizon_s: float = HORIZON_S,
+    client: ClientOptions | None = None,
 ) -> Run:
     """Run a scenario on real processes. The seed determines what clients do, but not the timing.
 
@@ -67,8 +72,21 @@ def run_processes(
         trace_dir: where to keep the traces, logs and history of a failed run; None discards them.
         trace: keep the files in `trace_dir` even if the run passed.
         horizon_s: the time limit of the run, in seconds.
+        client: the token and TLS settings, if the options require them.
     """
-    return _ProcessStage(scenario, seed, nodes, options).run(trace_dir, trace, horizon_s)
+    stage = _ProcessStage(scenario, seed, nodes, options)
+    stage.client = client
+    return stage.run(trace_dir, trace, horizon_s)
+
+
+def access_of(client: ClientOptions) -> NodeAccess:
+    """Return how to reach nodes with these options of the command line."""
+    context = tls_context(client)
+    return NodeAccess(
+        streams=plugin_of(StreamTransport, "--transport", client.transport),
+        trust=None if context is None else ClientTrust(context),
+        token=client.token,
+    )
 
 
 def flags_of(options: Mapping[str, Any]) -> list[str]:
@@ -177,23 +195,32 @@ class RealStage(ScenarioStage, abc.ABC):
 
 
 class _ProcessStage(RealStage):
+    client: ClientOptions | None = None
+
     def _command(self, simulated: str) -> str:
         return f"{simulated} --processes"
 
     @asynccontextmanager
     async def _nodes_for(self, folder: Path) -> AsyncIterator[MakeWorld]:
-        flags = flags_of(self._options)
+        own = by_field(self._options)
+        ports = [port for port in PortKind if own.get(port) not in (None, "off")]
+        if self._nodes > 1:  # they share this machine
+            own |= dict.fromkeys(ports, "127.0.0.1:0")
+        if ports and not own.get("data_dir"):
+            own.setdefault("memory_only", True)
+        flags = flags_of(own)
         if not 1 <= self._nodes <= NODES_MAX:
             raise ScenarioError(f"a run on processes needs 1 to {NODES_MAX} nodes: {self._nodes}")
         values = checked_options(self._nodes, by_field(self._options))
         streams = plugin_of(StreamTransport, "--transport", values.get("transport"))
+        access = attrs.evolve(access_of(self.client or ClientOptions()), streams=streams)
         partitions = (
             () if "--virtual-nodes" in flags else ("--virtual-nodes", str(VIRTUAL_NODES_DEFAULT))
         )
         options = ("--chaos", "--trace", f"{folder}/{{node}}{TRACE_SUFFIX}", *partitions, *flags)
 
         def make_world(nursery: trio.Nursery) -> ProcessWorld:
-            world = ProcessWorld(self._seed, local, nursery, folder, streams)
+            world = ProcessWorld(self._seed, local, nursery, folder, access)
             world.has_disks = values.get("data_dir") is not None
             world.may_evict = bool(values.get("memory_max_bytes"))
             world.sync_interval_s = values.get("sync_interval_s", world.sync_interval_s)

@@ -1,26 +1,29 @@
-"""Runs a scenario against existing nodes, and removes its keys and faults afterwards."""
+"""Runs a scenario against existing nodes, and removes its keys and faults afterwards.
+
+If the run is killed, a process that has only waited for that does so instead.
+"""
 
 import os
+import pickle
 import shlex
+import subprocess
 import sys
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from contextlib import asynccontextmanager, contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Final
 
+import trio
+
 from chaos.history.result import Run
-from chaos.processes.remote import NodeAccess
-from chaos.processes.target import TargetWorld, find_nodes
-from chaos.runner.on_processes import HORIZON_S, MakeWorld, RealStage
+from chaos.processes.target import ExistingNode, TargetWorld, find_nodes
+from chaos.runner.on_processes import HORIZON_S, MakeWorld, RealStage, access_of
 from chaos.runner.program import program
 from chaos.runner.scenario import Scenario
-from cluster.cli.running import tls_context
 from cluster.cli.shell import ClientOptions
 from cluster.cli.terminal.quoting import harmless
-from cluster.net.tls.trust import ClientTrust
-from cluster.parsing.plugin_classes import plugin_of
-from cluster.plugins import StreamTransport
+from cluster.config.redis_ports import PortKind
 
 PREFIX_BYTES: Final = 4
 
@@ -50,26 +53,50 @@ class _TargetStage(RealStage):
 
     @asynccontextmanager
     async def _nodes_for(self, folder: Path) -> AsyncIterator[MakeWorld]:
-        context = tls_context(self._target)
-        access = NodeAccess(
-            streams=plugin_of(StreamTransport, "--transport", self._target.transport),
-            trust=None if context is None else ClientTrust(context),
-            token=self._target.token,
-        )
+        access = access_of(self._target)
         nodes = await find_nodes(self._target.targets, access)
         self._nodes = len(nodes)
         prefix = f"chaos-{os.urandom(PREFIX_BYTES).hex()}:"  # noqa: TID251 - differs for equal seeds
         _say(
             f"running against {', '.join(each.id for each in nodes)}, with the key prefix {prefix}"
         )
-        if self._options:
-            _say(f"warning: existing nodes ignore OPTIONS: {', '.join(self._options)}")
-        try:
-            yield partial(TargetWorld, self._seed, nodes, access, prefix)
-        finally:
-            if isinstance(self.world, TargetWorld):
-                for text in await self.world.clean_up(folder):
-                    _say(f"warning: {text}")
+        if ignored := [name for name in self._options if name not in PortKind]:
+            _say(f"warning: existing nodes ignore OPTIONS: {', '.join(ignored)}")
+        with _if_killed(partial(trio.run, _clean_up, self._target, nodes, prefix)) as dismiss:
+            try:
+                yield partial(TargetWorld, self._seed, nodes, access, prefix)
+            finally:
+                if isinstance(self.world, TargetWorld):
+                    for text in await self.world.clean_up(folder):
+                        _say(f"warning: {text}")
+                dismiss()
+
+
+@contextmanager
+def _if_killed(call: Callable[[], object]) -> Iterator[Callable[[], None]]:
+    """Make a call in another process once this one has died or left the block, unless dismissed."""
+    waiting = "import pickle, sys; pickle.loads(sys.stdin.buffer.read())()"
+    guard = subprocess.Popen(  # noqa: S603 - this interpreter
+        [sys.executable, "-c", waiting], stdin=subprocess.PIPE, stdout=subprocess.DEVNULL,
+        stderr=subprocess.DEVNULL, start_new_session=True,
+    )  # fmt: skip
+
+    def dismiss() -> None:
+        guard.kill()
+        guard.wait()
+
+    assert guard.stdin is not None
+    with guard.stdin as pipe:
+        pipe.write(pickle.dumps(call))
+        pipe.flush()
+        yield dismiss
+
+
+async def _clean_up(target: ClientOptions, nodes: Sequence[ExistingNode], prefix: str) -> None:
+    async with trio.open_nursery() as nursery:
+        world = TargetWorld(0, nodes, access_of(target), prefix, nursery)
+        nursery.cancel_scope.cancel("it needs no background tasks")
+    await world.clean_up_after_kill()
 
 
 def _say(text: str) -> None:

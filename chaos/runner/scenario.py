@@ -258,6 +258,8 @@ class ScenarioStage:
             own_calls=tuple(world.traces.own_calls(world.history)),
             failed_calls=tuple(world.traces.last_failures()),
             events=tuple(world.traces.counted(world.events)),
+            fault_rows=tuple(world.fault_rows),
+            ports=world.checked_ports() if world.history.operations or world.recorded else {},
             members=tuple(world.members),
             duration_s=ended_s,
             majority_crashes=world.majority_crashes,

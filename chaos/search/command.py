@@ -195,9 +195,11 @@ def _target(arguments: argparse.Namespace) -> ClientOptions | None:
     flags = {name: each for name, each in vars(arguments).items() if name in TARGET_FIELDS}
     if not flags:
         return None
-    if not flags.keys() & {"targets", "url"}:
+    has_target = flags.keys() & {"targets", "url"}
+    if not has_target and (not arguments.processes or "transport" in flags):
         raise ScenarioError("--token, --transport and the TLS options need --target or --url")
-    if arguments.processes or arguments.nodes or arguments.option or arguments.replication_factor:
+    sets_up = arguments.nodes or arguments.option or arguments.replication_factor
+    if has_target and (arguments.processes or sets_up):
         raise ScenarioError(
             "--target uses the nodes as they are: leave out --processes, --nodes, --option and "
             "--replication-factor"
@@ -289,11 +291,12 @@ def _play(arguments: argparse.Namespace, trial: SeedTrial) -> TrialResult | str:
     options = dict(arguments.option)
     if arguments.replication_factor is not None:
         options["replication_factor"] = arguments.replication_factor
-    how: dict[str, Any] = {} if arguments.target else {"nodes": arguments.nodes, "options": options}
+    has_target = arguments.target and not arguments.processes
+    how: dict[str, Any] = {} if has_target else {"nodes": arguments.nodes, "options": options}
     if trial.is_final:
         how["trace"] = bool(arguments.trace or arguments.report)
         how["trace_dir"] = arguments.trace or arguments.folder or _folder(scenario, trial.seed)
-    if arguments.target:
+    if has_target:
         from chaos.runner.on_target import run_on_target  # noqa: PLC0415 - slow to import
 
         run = run_on_target(scenario, arguments.target, seed=trial.seed, **how)
@@ -301,7 +304,8 @@ def _play(arguments: argparse.Namespace, trial: SeedTrial) -> TrialResult | str:
     if arguments.processes:
         from chaos.runner.on_processes import run_processes  # noqa: PLC0415 - slow to import
 
-        return TrialResult(rejected_if_untested(run_processes(scenario, seed=trial.seed, **how)))
+        run = run_processes(scenario, seed=trial.seed, client=arguments.target, **how)
+        return TrialResult(rejected_if_untested(run))
     how["interruptible"] = bool(how.get("trace")) and multiprocessing.parent_process() is None
     with on_interrupt(_raise_interrupt) if how["interruptible"] else ending_at_once():
         return play_trial(scenario, trial, **how)[0].judged(intended)

@@ -166,8 +166,7 @@ class SimulatedWorld(World):
         super().__init__(seed, tuple(cluster.names), nursery)
         self.may_evict = bool(options.get("memory_max_bytes"))
         self.has_disks = options.get("data_dir") is not None
-        self._redis_ports: Final = [kind for kind in PortKind if options.get(kind) is not None]
-        self.has_redis = PortKind.ALL in self._redis_ports
+        self.redis_ports = [kind for kind in PortKind if options.get(kind) is not None]
         self.begins_readonly = options.get("read_consistency") == Level.ONE
         self.cache_databases = options.get("resp_evict", ())
         self.sync_interval_s = options.get("sync_interval_s", self.sync_interval_s)
@@ -463,9 +462,9 @@ class SimulatedWorld(World):
 
     def redis_link(self, name: str) -> AbstractAsyncContextManager[RedisLink]:
         """Return the connection of a Redis client, which knows all nodes."""
-        if not self.has_redis:
+        if not self.redis_ports:
             return super().redis_link(name)
-        return self.cluster.redis_link(name, lambda: self.nodes, self._redis_ports)
+        return self.cluster.redis_link(name, lambda: self.nodes, self.redis_ports, self._redis_use)
 
     # ------------------------------------------------------------------ faults
 

@@ -233,7 +233,7 @@ class World(Application, RedisFaults, OpenLoads, Changes, Settling):
             raise ScenarioError(f"workload: {error}") from None
         self._need_nodes("workload")
         if plan.redis and not self.has_redis:
-            raise ScenarioError("workload: Redis clients need simulated nodes with the option resp")
+            raise ScenarioError("workload: Redis clients need nodes with the option resp")
         clients = [self.new_client() for _ in range(plan.clients)]
         if not plan.redis:
             return Workload(plan, clients, self.seed, self.client, self.spawn)

@@ -6,7 +6,7 @@ start of the run.
 """
 
 import abc
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from functools import partial
 from typing import Any, ClassVar, Final
@@ -19,19 +19,20 @@ from chaos.checkers.nodes.shares import AtRest, Planned
 from chaos.checkers.power_cuts import Doubt
 from chaos.clients.hypercache import Client
 from chaos.clients.recorder import Recorder
-from chaos.clients.redis.link import RedisLink
+from chaos.clients.redis.link import RedisLink, RedisUse
 from chaos.clients.shared_host import SharedHost
 from chaos.errors import NotPossible, ScenarioError, UnknownName
 from chaos.history.evictions import Evictions
 from chaos.history.memory_samples import MemorySample
 from chaos.history.operations import History
-from chaos.history.result import RunEvent
+from chaos.history.result import FaultRow, RunEvent
 from chaos.history.violation import NO_CRASH, Violation
 from chaos.world.names import Names, NoNodes, Selection, needs_nodes, select
 from chaos.world.traces import RunTraces
 from cluster.client import Cache, Near
 from cluster.client.control.answers import ask_any_release
 from cluster.client.methods.arguments import TIMEOUT_S_DEFAULT
+from cluster.config.redis_ports import PortKind
 from cluster.core.values import Consistency
 from cluster.errors import ClusterError, Unavailable
 from cluster.net.simulation.fault_rules import FaultRule
@@ -150,8 +151,11 @@ class WorldBase(abc.ABC):
         """Whether nodes may reach a memory limit, and so must be polled for evictions."""
         self.has_disks = False
         """Whether nodes have disks, so that they are not empty after a restart."""
-        self.has_redis = False
-        """Whether nodes serve Redis clients."""
+        self.redis_ports: Sequence[PortKind] = ()
+        """The Redis ports that all nodes have."""
+        self._redis_use = RedisUse()
+        self.fault_rows: list[FaultRow] = []
+        """What each fault of a drill did to its load."""
         self.begins_readonly = False
         """Whether Redis connections start in READONLY mode."""
         self.cache_databases: Collection[int] = ()
@@ -164,6 +168,7 @@ class WorldBase(abc.ABC):
         self.recorded: Final = self._recorder.transactions
         """The recorded transactions on ordered databases."""
         self._nursery: Final = nursery
+        self._has_connected = False
         self._reported: Final[set[tuple[str, str]]] = set()
         for name in nodes:
             self.states[name] = UP
@@ -180,6 +185,17 @@ class WorldBase(abc.ABC):
     def sessions(self) -> dict[str, int]:
         """Maps each client that has sent a request to the upper half of its trace ids."""
         return self._recorder.sessions
+
+    @property
+    def has_redis(self) -> bool:
+        """Whether nodes have the cache port."""
+        return PortKind.ALL in self.redis_ports
+
+    def checked_ports(self) -> dict[str, bool]:
+        """Return the ports for clients by name, each with whether a recorded client has used it."""
+        names = {PortKind.ALL: "cache", PortKind.ORDERED: "ordered"}
+        redis = {names[each]: each in self._redis_use.ports for each in self.redis_ports}
+        return {"websocket": self._has_connected} | redis
 
     def up(self) -> list[str]:
         """Return the running nodes that are not paused."""
@@ -270,6 +286,10 @@ class WorldBase(abc.ABC):
         """End a lasting event; `text`, if given, replaces its description."""
         event = self.events[number]
         self.events[number] = attrs.evolve(event, end_s=self.now_s(), text=text or event.text)
+
+    @abc.abstractmethod
+    def _record_skipped(self, text: str) -> None:
+        """Record that a check was skipped, and why."""
 
     def found(self, violations: list[Violation]) -> None:
         """Record violations, keeping only the first for each property and key.
@@ -376,11 +396,12 @@ class WorldBase(abc.ABC):
                     if self.now_s() >= deadline_s:
                         raise
                 await trio.sleep(CONNECT_AGAIN_S)
+            self._has_connected = True
             yield cache
 
     def redis_link(self, name: str) -> AbstractAsyncContextManager[RedisLink]:
-        """Return a Redis client's connection. This requires simulated nodes with `resp` set."""
-        raise NotPossible(f"Redis clients such as {name} need simulated nodes with the option resp")
+        """Return a Redis client's connection. This requires nodes with a Redis port."""
+        raise NotPossible(f"Redis clients such as {name} need nodes with resp or resp_ordered")
 
     # ------------------------------------------------------------------ implementation hooks
 
@@ -463,6 +484,10 @@ class WorldBase(abc.ABC):
     def end_waits(self) -> None:
         """Make nodes stop waiting for clients to confirm pops, and for exports to continue."""
         raise NotPossible("only the waits of simulated nodes can be ended")
+
+    async def _compare_rows(self, database: int) -> HeldRows:
+        """Like `held_rows`, as far as this world can see them."""
+        return self.held_rows(database)
 
     async def copy_of(self, node: str, key: str) -> str | None:
         """Return the version of `key` at `node` as a string, or None if the node has no replica."""

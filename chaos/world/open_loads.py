@@ -119,8 +119,8 @@ class OpenLoads(Bursts, Transacting):
             raise ScenarioError(f"recorded_calls: kinds are {', '.join(MIXES)}, not {kind!r:.80}")
         if not min(clients, keys, timeout_s) > 0:
             raise ScenarioError("recorded_calls: clients, keys and timeout_s must be above 0")
-        if kind in (REDIS, ORDERED) and not self.has_redis:
-            raise NotPossible(f"recorded_calls: {kind} needs simulated nodes with the option resp")
+        if (kind == REDIS and not self.has_redis) or (kind == ORDERED and not self.redis_ports):
+            raise NotPossible(f"recorded_calls: {kind} needs nodes with the option resp")
         self._call_sources += 1
         prefix = f"open{self._call_sources}-"
         if kind == ORDERED:

@@ -122,8 +122,13 @@ class Transacting(Faults):
             plan = OrderedPlan(**options)
         except TypeError as error:
             raise ScenarioError(f"transactions: {error}") from None
-        if not self.has_redis:
-            raise ScenarioError("transactions: requires simulated nodes with the option resp")
+        if not self.redis_ports:
+            raise ScenarioError("transactions: requires nodes with the option resp or resp_ordered")
+        if plan.ballast and (self.key_prefix or not self.has_redis):
+            raise ScenarioError("transactions: ballast needs the option resp, and no --target")
+        if plan.subscribers and self.key_prefix:
+            self._record_skipped("keyspace events: CONFIG SET would affect other clients")
+            plan = attrs.evolve(plan, subscribers=0)
         used = self._use(plan.database)
         stopping = trio.Event()
         start = partial(self._start_client, used.keys, plan.timeout_s)
@@ -177,7 +182,9 @@ class Transacting(Faults):
         while not stopping.is_set():
             ask = partial(self.ask, rng.choice(self.nodes))
             with suppress(ClusterError):
-                await backups.take_backup(keys, self._recorder, ask, backups.PAUSE_S)
+                await backups.take_backup(
+                    keys, self._recorder, ask, backups.PAUSE_S, self.key_prefix
+                )
             with trio.move_on_after(every_s):
                 await stopping.wait()
         ended.set()
@@ -202,9 +209,11 @@ class Transacting(Faults):
         self.spawn(run)
         return ended
 
-    def ordered_client(self, timeout_s: float) -> AbstractAsyncContextManager[OrderedClient]:
-        """Create a client of the first ordered database, whose transactions are recorded."""
-        return self._ordered_client(self._use(DATABASES[0]).keys, timeout_s)
+    def ordered_client(
+        self, timeout_s: float, database: int = DATABASES[0]
+    ) -> AbstractAsyncContextManager[OrderedClient]:
+        """Create a client of an ordered database, whose transactions are recorded."""
+        return self._ordered_client(self._use(database).keys, timeout_s)
 
     @asynccontextmanager
     async def _ordered_client(
@@ -282,7 +291,8 @@ class Transacting(Faults):
         while True:
             try:
                 await at_rest.move_to(client, node)
-                drop = ["FLUSHDB"] if self.may_lose_commits else ["DEL", BALLAST]
+                flushes = self.may_lose_commits and not self.key_prefix
+                drop = ["FLUSHDB"] if flushes else ["DEL", BALLAST]
                 await at_rest.run_alone(client, *drop)
                 await at_rest.write_watched(client)
             except ClusterError as error:
@@ -323,7 +333,8 @@ class Transacting(Faults):
 
     async def _check_all_rows(self) -> float:
         """Check the rows of each database, and return the earliest `HeldRows.upkeep_at_s`."""
-        self.end_waits()
+        if self.simulated:
+            self.end_waits()
         # A database that no client uses has upkeep too, once a node has taken it over.
         databases = dict.fromkeys((*self._used, *self.led_databases()))
         return min([inf, *[(await self._check_rows(each)).upkeep_at_s for each in databases]])
@@ -337,7 +348,8 @@ class Transacting(Faults):
                 await clients[-1].connect(node)
             while used.sleepers:
                 await self._wake(clients[-1], *used.sleepers.popitem())
-            if wrong := await at_rest.serve_in_order(clients, f"in-order-{len(self.clients)}"):
+            queue = f"in-order-{len(self.clients)}"
+            if wrong := await at_rest.serve_in_order(clients, queue, self.slowness):
                 self.found([Violation(QUEUES, f"{wrong}.", at_s=self.now_s())])
             await at_rest.read_everything(clients[-1])
 
@@ -393,7 +405,8 @@ class Transacting(Faults):
     async def _back_up(self, used: _Used) -> None:
         """Take a backup. Unless commits may be lost, also wait for undone pops to be requeued."""
         ready = await self._ready()
-        await backups.take_backup(used.keys, self._recorder, partial(self.ask, ready[0]))
+        ask = partial(self.ask, ready[0])
+        await backups.take_backup(used.keys, self._recorder, ask, prefix=self.key_prefix)
         if not self.may_lose_commits:
             async with self._ordered_client(used.keys) as client:
                 await client.connect(ready[-1])
@@ -427,10 +440,10 @@ class Transacting(Faults):
     async def _check_rows(self, database: int) -> HeldRows:
         """Wait until the nodes hold exactly the rows that they need, or report what stays wrong."""
         deadline_s = self.now_s() + CONVERGED_S
-        held = self.held_rows(database)
+        held = await self._compare_rows(database)
         while (held.differences or held.strangers or held.garbage) and self.now_s() < deadline_s:
             await trio.sleep(AGAIN_S)
-            held = self.held_rows(database)
+            held = await self._compare_rows(database)
         for violated, found, text in (
             (CONVERGENCE, held.differences, "{}"),
             (OWNERS_ONLY, held.strangers, "{} holds rows, but is not an owner"),
@@ -446,7 +459,7 @@ class Transacting(Faults):
         self.found(serializable.check(transactions, may_lose=self.may_lose_commits))
         if not self.may_lose_commits:
             healthy = (0.0, self.now_s()) if is_undisturbed else self._healthy_span
-            self.found(queues.check(transactions, healthy, self._clocks_s))
+            self.found(queues.check(transactions, healthy, self._clocks_s, self.slowness))
             for used in self._used.values():
                 self.found(events.check(used.stamps, is_undisturbed=is_undisturbed))
             lost = LOST.removeprefix("ERR ")  # EXEC reports it after an EXECABORT prefix

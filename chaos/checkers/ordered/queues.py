@@ -39,7 +39,10 @@ NEVER: Final = (math.inf, math.inf)
 
 
 def check(
-    transactions: Sequence[RecordedTransaction], healthy: Span = NEVER, clocks_s: float = 0.0
+    transactions: Sequence[RecordedTransaction],
+    healthy: Span = NEVER,
+    clocks_s: float = 0.0,
+    slowness: float = 1.0,
 ) -> list[Violation]:
     """Return the first violation of each queue.
 
@@ -47,8 +50,9 @@ def check(
         transactions: a history.
         healthy: when nothing was broken.
         clocks_s: how far wall clocks may have differed or jumped.
+        slowness: multiplies `WAKE_S` and `LEAVE_S`, since real nodes may wait for a CPU.
     """
-    queues = [_Queue(of_queue, healthy, clocks_s) for of_queue in _by_key(transactions)]
+    queues = [_Queue(of_queue, healthy, clocks_s, slowness) for of_queue in _by_key(transactions)]
     return [found for queue in queues for found in islice(queue.contradictions(), 1)]
 
 
@@ -129,8 +133,14 @@ class _Queue:
     """The pushes and pops of one key, in order of invocation."""
 
     def __init__(
-        self, transactions: Sequence[RecordedTransaction], healthy: Span, clocks_s: float
+        self,
+        transactions: Sequence[RecordedTransaction],
+        healthy: Span,
+        clocks_s: float,
+        slowness: float,
     ) -> None:
+        self._wake_s: Final = WAKE_S * slowness
+        self._leave_s: Final = LEAVE_S * slowness
         self._confirm_s: Final = PUT_BACK_S - clocks_s
         self._healthy: Final = healthy
         self._pushes: Final = {_element(t): t for t in transactions if t.steps[0].verb is Verb.PUSH}
@@ -212,8 +222,8 @@ class _Queue:
         for push, proof in sorted(missing, key=lambda each: each[1].complete_s):
             while unknown and unknown[-1].invoke_s < proof.complete_s:
                 pop = unknown.pop()
-                has_left = self._is_healthy(pop.invoke_s, pop.complete_s + LEAVE_S)
-                insort(ends, pop.complete_s + LEAVE_S if has_left else math.inf)
+                has_left = self._is_healthy(pop.invoke_s, pop.complete_s + self._leave_s)
+                insort(ends, pop.complete_s + self._leave_s if has_left else math.inf)
             at = bisect_left(ends, push.invoke_s)
             if at < len(ends):
                 del ends[at]
@@ -234,7 +244,7 @@ class _Queue:
         last_to_end = list(accumulate(blocking, _later))
         for element, taker in self._takers.items():
             push = self._pushes[element]
-            until_s = min(taker.complete_s, healthy_until_s) - WAKE_S
+            until_s = min(taker.complete_s, healthy_until_s) - self._wake_s
             from_s = max(push.complete_s, healthy_from_s)
             if not push.is_ok or from_s > until_s:
                 continue
@@ -242,10 +252,10 @@ class _Queue:
             stop = bisect_right(began, until_s)
             already_waiting = [last_to_end[first - 1]] if first else []
             for pop in already_waiting + blocking[first:stop]:
-                if pop.complete_s > max(from_s, pop.invoke_s) + WAKE_S:
+                if pop.complete_s > max(from_s, pop.invoke_s) + self._wake_s:
                     text = (
                         f"{pop.name} stayed blocked although {element} was available for more "
-                        f"than {WAKE_S:g} s"
+                        f"than {self._wake_s:g} s"
                     )
                     yield contradiction(QUEUES, text, push, pop, taker)
 

@@ -95,7 +95,7 @@ async def push(client: OrderedClient, queue: str, count: int = 1) -> list[str]:
         await trio.sleep(LEAVE_S)
 
 
-async def serve_in_order(clients: Sequence[OrderedClient], queue: str) -> str:
+async def serve_in_order(clients: Sequence[OrderedClient], queue: str, slowness: float) -> str:
     """Let all clients but one block, the first of them leave, and the last one push for the rest.
 
     Returns:
@@ -105,16 +105,18 @@ async def serve_in_order(clients: Sequence[OrderedClient], queue: str) -> str:
     got: dict[str, tuple[str, ...] | None] = {each.name: None for each in waiters}
 
     async def wait(client: OrderedClient) -> None:
-        got[client.name] = (await client.pop(queue, ROOM_S + 2 * WAKE_S)).steps[0].elements
+        got[client.name] = (
+            (await client.pop(queue, ROOM_S + 2 * WAKE_S * slowness)).steps[0].elements
+        )
 
     async with trio.open_nursery() as waiting:
         async with trio.open_nursery() as leaving:
             leaving.start_soon(leaver.pop, queue, 0)
             for each in waiters:
-                await trio.sleep(LEAVE_S)
+                await trio.sleep(LEAVE_S * slowness)
                 waiting.start_soon(wait, each)
             leaving.cancel_scope.cancel()
-        await trio.sleep(2 * LEAVE_S)
+        await trio.sleep(2 * LEAVE_S * slowness)
         try:
             elements = await push(pusher, queue, len(waiters))
         except Unavailable as error:  # the nursery would wrap it in a group

@@ -45,12 +45,11 @@ class Sending:
     pieces: Sequence[Piece]
     way: str = TRANSACTION
 
-    @property
-    def commands(self) -> list[Command]:
+    def commands_for(self, link: RedisLink) -> list[Command]:
         """The commands of all pieces: in a script, alone, or between MULTI and EXEC."""
         commands = [command for piece in self.pieces for command in piece.commands]
         if self.way == SCRIPT:
-            arguments = [word for command in commands for word in (len(command), *command)]
+            arguments = [word for each in commands for word in (len(each), *link.confined(each))]
             return [["EVAL", _RUN, 0, *arguments]]
         if self.way == PLAIN:
             assert len(commands) == 1, "only one command is atomic by itself"
@@ -139,7 +138,7 @@ class OrderedClient:
         records = self._begin(pipeline)
         popped = self._popped  # the next command that succeeds confirms this pop
         self._popped = None
-        commands = [each.commands for each in pipeline]
+        commands = [each.commands_for(self.link) for each in pipeline]
         try:
             sent = [command for batch in commands for command in batch]
             received = await self.link.ask(sent, self.timeout_s + wait_s)
@@ -236,7 +235,7 @@ class OrderedClient:
         record.blocks = True
         answers: list[Any] = []
         try:
-            await self.link.send(*sending.commands)
+            await self.link.send(*sending.commands_for(self.link))
             while not answers:
                 with trio.move_on_after(PING_S):
                     answers.append(await self.link.receive())
@@ -273,7 +272,7 @@ class OrderedClient:
     def _end(self, sending: Sending, record: RecordedTransaction, answers: list[Any]) -> None:
         """Record the outcome of a transaction, and give each of its pieces its answers."""
         *queued, last = answers
-        commands = sending.commands
+        commands = sending.commands_for(self.link)
         record.complete_s = self._now_s()
         record.chain = self.link.chain
         results = [last] if sending.way == PLAIN else last

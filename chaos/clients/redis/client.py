@@ -129,6 +129,8 @@ class RedisClient(RecordingClient):
         if self._asks_readonly and self._rng.random() < MODE_RATE:
             mode = self._rng.choice(MODES)
             self._expect(await self._one([mode]), "OK", "RESET")
+            if mode == "RESET":
+                await self._link.log_in()
             self._mode = self._link.count, mode
         return self._level_of(way)
 
@@ -378,6 +380,8 @@ class RedisClient(RecordingClient):
 
     async def _script(self, source: str, key: str) -> Command:
         """Return the first words of a command that runs a script, maybe loaded at another node."""
+        if prefix := self._link.use.prefix:  # SCRIPT LOAD would store a key outside the prefix
+            return ["EVAL", source.replace(f"'{CHANNEL}'", f"'{prefix}{CHANNEL}'"), 1, key]
         if self._rng.getrandbits(1):
             return ["EVAL", source, 1, key]
         name = hashlib.sha1(source.encode(), usedforsecurity=False).hexdigest()

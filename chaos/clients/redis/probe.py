@@ -18,7 +18,7 @@ def key_of(node: str) -> str:
     return f"probe-redis-{node}"
 
 
-async def fault_at(node: str, link: RedisLink, subscriber: RedisLink) -> str:
+async def fault_at(node: str, link: RedisLink, subscriber: RedisLink, is_simulated: bool) -> str:
     """Return the first wrong answer of a node, or an empty text; both links are closed again."""
     key = key_of(node)
     script = "return redis.call('incr', KEYS[1])"
@@ -32,8 +32,10 @@ async def fault_at(node: str, link: RedisLink, subscriber: RedisLink) -> str:
         (["EXEC"], [3, 1]),
         (["EVAL", script, 1, key], 4),
         (["GET", key], "4"),
-        (["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"], [node, str(RESP_PORT)]),
     ]
+    if is_simulated:  # on real nodes, the name and the answer depend on their options
+        master: Command = ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"]
+        dialogue.append((master, [node, str(RESP_PORT)]))
     try:
         await link.open(node)
         await subscriber.open(node)

@@ -7,8 +7,8 @@ Bytes are cut into frames at random places, so commands and answers arrive in pi
 
 import random
 import zlib
-from collections.abc import Iterable
-from contextlib import suppress
+from collections.abc import AsyncIterator, Iterable
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from typing import Final
 
@@ -28,6 +28,8 @@ from cluster.redis.port.port import ACCEPTED_AT_ONCE, Handle, RespStream
 RESP_PORT: Final = 6379
 RESP_PORTS: Final = {PortKind.ALL: RESP_PORT, PortKind.ORDERED: 6380}
 """Where simulated nodes listen, whatever addresses their options name."""
+DIAL_S: Final = 0.3
+"""How long a node has to accept a connection."""
 CUT_RATE: Final = 0.15
 """Probability that the bytes of a send are cut once more."""
 _FIELD_BYTES: Final = 4
@@ -55,6 +57,11 @@ class MemoryStream:
         self._is_at_end = False
         self.frame_sizes: list[int] = []
         """Into which the last `send_all` has cut its data."""
+
+    @property
+    def session(self) -> int:
+        """At a client's end: the upper half of the connection's trace ids."""
+        return MemoryPort.session_of(self.end.peer.remote)
 
     def send_now(self, data: bytes) -> bool:
         """Accept nothing, so that the caller waits in `send_all`, or send a few bytes at once."""
@@ -151,6 +158,15 @@ class MemoryStream:
         """Close at once."""
         self.is_closed = True
         self.end.shut("", CLOSE_NORMAL)
+
+
+@asynccontextmanager
+async def dial_simulated(
+    transport: Transport, rng: random.Random, node: str, port: PortKind
+) -> AsyncIterator[MemoryStream]:
+    """Connect to a Redis port of a simulated node."""
+    async with transport.dial(f"{node}:{RESP_PORTS[port]}", timeout_s=DIAL_S) as end:
+        yield MemoryStream(end, rng)
 
 
 def _frame(number: int, data: bytes) -> bytes:

@@ -88,9 +88,9 @@ class _StreamLine:
 
 async def serve_with_faults(
     me: str, table: FaultTable, rng: random.Random,
-    handle: Callable[[TcpStream], Awaitable[None]], outer: TcpStream,
+    handle: Callable[[TcpStream], Awaitable[None]], outer: TcpStream, other: str = CLIENTS,
 ) -> None:  # fmt: skip
-    """Run a client connection's handler, applying the faults between `me` and `CLIENTS`."""
+    """Run a connection's handler, applying the faults between `me` and its `other` end."""
     try:
         ends = [TcpStream(each, UNREACHABLE_AFTER_S, outer.remote) for each in socket.socketpair()]
     except OSError:  # out of descriptors, so reject the client
@@ -103,8 +103,8 @@ async def serve_with_faults(
         nursery.start_soon(handle, theirs)
         try:
             async with trio.open_nursery() as lines:
-                lines.start_soon(_StreamLine(CLIENTS, me, table).run, outer, ours, rng)
-                await _StreamLine(me, CLIENTS, table).run(ours, outer, rng)
+                lines.start_soon(_StreamLine(other, me, table).run, outer, ours, rng)
+                await _StreamLine(me, other, table).run(ours, outer, rng)
                 lines.cancel_scope.cancel()
         finally:
             outer.close()

@@ -126,14 +126,14 @@ class WebSocketTransport:
 
     async def _open_stream(self, nursery: trio.Nursery, address: str) -> TcpStream:
         if self._plugged is None:
-            return await _open_tcp(address)
+            return await open_tcp(address)
         return await self._plugged.dial(nursery, address)
 
     async def _open(
         self, nursery: trio.Nursery, tcp: TcpStream, address: str, trust: "Trust | None"
     ) -> Connection:
         try:
-            stream = tcp if trust is None else await _encrypted(tcp, trust, address)
+            stream = tcp if trust is None else await encrypted_for(tcp, trust, address)
             try:
                 return await self._open_websocket(nursery, stream, address)
             except ConnectionLost as error:
@@ -196,7 +196,8 @@ def _plugged(streams: "StreamTransport | PluggedStreams") -> "PluggedStreams":
     return streams if isinstance(streams, PluggedStreams) else PluggedStreams(streams)
 
 
-async def _open_tcp(address: str) -> TcpStream:
+async def open_tcp(address: str) -> TcpStream:
+    """Connect to `host:port`, or raise `ConnectionLost`."""
     try:
         return await take_over(connect_to(address))
     except ValueError as error:
@@ -211,7 +212,8 @@ async def _open_tcp(address: str) -> TcpStream:
         raise kind(f"cannot connect to {address}: {why}") from error
 
 
-async def _encrypted(tcp: TcpStream, trust: "Trust", address: str) -> "ByteStream":
+async def encrypted_for(tcp: TcpStream, trust: "Trust", address: str) -> "ByteStream":
+    """Run a client's TLS handshake, or raise `ConnectionLost`."""
     from cluster.net.tls.session import TlsFailed  # noqa: PLC0415 - most clients are on plain ones
     from cluster.net.tls.stream import encrypted  # noqa: PLC0415
 

@@ -28,7 +28,7 @@ async def run_against(cluster):
 
     nodes = [ExistingNode(name, at, 1, False, 0, {}) for name, at in MEMBERS.items()]
     async with trio.open_nursery() as nursery:
-        yield TargetWorld(1, nodes, SimpleNamespace(ask=ask), "chaos-1:", nursery)
+        yield TargetWorld(1, nodes, SimpleNamespace(ask=ask, token=None), "chaos-1:", nursery)
         nursery.cancel_scope.cancel()
 
 
