@@ -328,13 +328,13 @@ class LogSender:
         if status.saved != (term, log.committed) or status.last != status.saved:
             return False
         chunk = b"" if status.last == log.last else log.last_chunk
-        if chunk is None or len(chunk) >= self._large_bytes:
+        if chunk is None or len(chunk) > self._host.limits.part_bytes:
             return False
         follower.traced = follower.number = self._number = number = self._number + 1
         step = LogStep(term, log.origin, number, log.committed, self._shared, chunk)
         self._host.outbox.send(follower.node, self._replica.database, step)
         self._trace("attempt", "LogAppend", follower)
-        self._await_answer(follower, now, is_large=False)
+        self._await_answer(follower, now, is_large=len(chunk) >= self._large_bytes)
         return True
 
     def _waits_for_room(self, follower: Follower, status: LogStatus) -> bool:
