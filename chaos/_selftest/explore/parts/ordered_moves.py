@@ -56,6 +56,7 @@ class OrderedMoves:
     def _displace(self, rng: random.Random, leader: str) -> Iterator[Step]:
         """Take the lead from a node that does not notice, and let it read or write afterwards."""
         yield "transact", leader, rng.choice(_WRITES)
+        yield from [("transact", leader, "get")] * 2  # the second takes only steps
         rival = self._member()
         if rng.randrange(2):
             yield from (("hold", leader, rival), ("transact", rival, "incr"), ("wait", "55"))

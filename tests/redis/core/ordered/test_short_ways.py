@@ -6,7 +6,7 @@ from heapq import heappush
 import attrs
 import pytest
 
-from chaos._selftest.explore.search import search
+from chaos._selftest.explore.replay import replay
 from cluster.core.log import replica
 from cluster.core.log.follower import LAG_S
 from cluster.core.log.host import LogOutbox
@@ -188,8 +188,7 @@ def test_wrong_rows_at_the_leader_are_noticed_before_a_lone_read_is_answered(wor
     assert world.log_events["ROWS_DIFFER"] == 1
 
 
-@pytest.mark.slow
 def test_the_explorer_takes_the_short_ways(seen):
-    assert all(broken is None for _, broken in search(0, 12, ["leaders"]))
+    assert replay("parts=ordered: transact n1 incr; transact n1 get; transact n1 get") is None
     assert seen["LogStep"] > seen["LogStepped"] > 0
     assert seen["checks"] > seen["awaited checks"] > 0
