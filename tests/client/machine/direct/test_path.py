@@ -10,6 +10,7 @@ import pytest
 from chaos._selftest.explore.replay import make_world
 from cluster.client.machine.core import KEYS_BEFORE_DIRECT
 from cluster.client.machine.direct.cluster_clock import ClusterClock
+from cluster.client.machine.direct.owners import SHORT_TURNS, STREAM_READS
 from cluster.client.machine.operation import ReadOperation, WriteOperation
 from cluster.core.key_limits import DIRECT_BATCH_KEYS_MAX
 from cluster.core.messages.operations import FailureCode
@@ -98,6 +99,16 @@ def test_the_connection_to_an_earlier_boot_is_replaced():
     boots["n2"] += 1
     caller.core.follow(frozenset(), boots, caller.now)
     assert caller.core.actions.closes == [(links["n2"].address, "node n2 has restarted")]
+
+
+@pytest.mark.parametrize(("keys", "owners"), [([KEY], 2), (KEYS, 3)])
+def test_a_stream_of_reads_stays_with_its_owners_unless_they_are_batches(keys, owners):
+    caller = Caller()
+    for _ in range(SHORT_TURNS + STREAM_READS):
+        caller.get(*keys)
+    caller.sent.clear()
+    assert all(caller.get(*keys).done for _ in range(6))
+    assert len({node for node, _ in caller.sent}) == owners
 
 
 def test_a_traced_read_goes_to_a_coordinator():
