@@ -13,6 +13,7 @@ from cluster.core.types import BootId, NodeId
 from cluster.services.client_failures import ClientFailures
 from cluster.services.decisions import StoryEntry, record_decision
 from cluster.services.inboxes import NodeRefs
+from cluster.services.incidents import Incidents
 from cluster.services.messages.peers import MembersChanged, PeerNews
 from cluster.services.messages.ring_keeper import RingChanged
 from cluster.services.node_clock import NodeClock
@@ -59,6 +60,7 @@ class NodeContext:
         member_changes: the subscribers to the whole member list.
         on_bug: see `BugListeners`.
         client_failures: records the refusals, failed calls and disconnects on all ports.
+        incidents: records the problems of applications.
     """
 
     node_id: NodeId
@@ -81,10 +83,15 @@ class NodeContext:
     member_changes: Subscribers[MembersChanged] = attrs.field(factory=Subscribers)
     on_bug: BugListeners = attrs.field(factory=BugListeners)
     client_failures: ClientFailures = attrs.field()
+    incidents: Incidents = attrs.field()
 
     @client_failures.default
     def _new_client_failures(self) -> ClientFailures:
         return ClientFailures(self.trace, self.registry, self.environment)
+
+    @incidents.default
+    def _new_incidents(self) -> Incidents:
+        return Incidents(self.trace, self.registry, self.environment.now)
 
     def announce(
         self,

@@ -84,6 +84,7 @@ class Decision(enum.Enum):
         "leaves_out_failed_calls",
         Term("leaves out failed calls, as there are too many"),
     )
+    FLUSHES = "flushes", Term("deletes keys for {}")
     CONNECTIONS_REFUSED = (
         "refuses_many_connections",
         Term("refuses many connections", hides_calls=True),
@@ -194,6 +195,8 @@ class ProblemCode(_NamedCode):
     OVERLOADED = Term("refuses requests")
     LONG_SCRIPT = Term("runs a long script")
     LONG_COMMAND = Term("runs a long command")
+    STALLED_QUEUE = Term("has a queue that nobody takes from")
+    FLUSHED_QUEUE = Term("loses queues to a flush")
     NO_LUA = Term("refuses scripts")
     WRONG_CLOCK = Term("has a wrong clock")
     PLUGIN_FAILS = Term("has a failing plug-in")

@@ -29,9 +29,11 @@ from cluster.cli.terminal.quoting import (
 )
 from cluster.client import Stamp
 from cluster.client.methods.listing import check_clearable
+from cluster.client.methods.lock_holder import holder_text
 from cluster.client.values import OMITTED, Packed, PassOn
 from cluster.core.globs import escaped
 from cluster.core.reserved_keys import NAME_PREFIXES, OTHER_DATABASE, PREFIX, SHOWN_PREFIXES
+from cluster.core.storage.record import FIXED_LEASE_PREFIX
 from cluster.core.types import CoreError, Level, check_key
 from cluster.errors import BatchError, ClusterError, ConfigError, Forbidden
 from cluster.parsing.text_file import text_of
@@ -544,6 +546,9 @@ async def _ttl(shell: Shell, arguments: argparse.Namespace) -> int:
         shell.output.json({"key": arguments.key, "ttl_s": left_s, "expires_at": entry.expires_at})
     else:
         shell.output.line(NEVER if left_s is None else f"{left_s:.3f}")
+    if isinstance(entry.value, bytes) and entry.value.startswith(FIXED_LEASE_PREFIX):
+        holder = holder_text(entry.value, shell.wall_s())
+        shell.output.remark(f"this is a lock, which its holder may renew: {holder}")
     return DONE
 
 

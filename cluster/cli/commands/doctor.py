@@ -26,6 +26,7 @@ from cluster.management.diagnosis.answers import (
     Answer,
     SurveyedMember,
     holder_of_ordered,
+    incidents_in,
     span_text,
 )
 from cluster.management.diagnosis.causes import by_cause
@@ -161,17 +162,18 @@ async def take_survey(shell: Shell) -> Survey:
     if holder:
         (databases,) = await ask_all(shell, [holder], "databases")
     unreachable = [each for each in answers if each.body is None]
-    samples = {
-        each.member.id: [sample_of(row) for row in each.body["history"]["samples"]]
-        for each in await ask_all(shell, reachable, "report")
-        if each.body is not None
-    }
+    reports = [each for each in await ask_all(shell, reachable, "report") if each.body is not None]
+    samples = {x.member.id: [*map(sample_of, x.body["history"]["samples"])] for x in reports}
+    if affected := [each.member for each in reports if each.body.get("incidents")]:
+        with suppress(Forbidden):  # the findings say which permission names keys and clients
+            reports += await ask_all(shell, affected, "incidents")
     partitions = None
     with_ring = [each.member for each in rings if each.body and each.body["digest"]]
     if with_ring and may_share_hosts(statuses):
         (answer,) = await ask_all(shell, with_ring[:1], "partitions")
         partitions = answer.body
     survey = Survey(unreachable, statuses, members, rings, stats, databases, samples, partitions)
+    survey = attrs.evolve(survey, incidents=incidents_in(reports))
     nodes = [(each.member, NodeAnswers.of(survey, each)) for each in statuses if each.body]
     if failing := [member for member, node in nodes if node.failure_ages_s.keys() & CODES]:
         with suppress(Forbidden):  # the findings then refer to `story`

@@ -46,6 +46,7 @@ class Driver(Protocol):
             set up `feed`. They must not change it otherwise, except that a node's own client may
             call `seek` before it runs an operation.
         rng: a random generator that no copy of this process shares, as lock tokens require.
+        signature: returns the process, its host and the time, as the value of a lock has them.
         now: returns the client's clock, in seconds.
     """
 
@@ -57,6 +58,9 @@ class Driver(Protocol):
 
     @property
     def now(self) -> Callable[[], float]: ...  # noqa: D102
+
+    @property
+    def signature(self) -> Callable[[], bytes]: ...  # noqa: D102
 
     @property
     def is_closed(self) -> bool:

@@ -7,6 +7,8 @@ import importlib
 import mmap
 import os
 import random
+import re
+import socket
 import sys
 import threading
 import time
@@ -15,7 +17,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
-from cluster.core.types import BITS_PER_BYTE, bytes_for_bits
+from cluster.core.types import BITS_PER_BYTE, MS_PER_S, bytes_for_bits
 
 _SEED_BYTES: Final = 16
 _FLOAT_BITS: Final = 53
@@ -80,6 +82,13 @@ running Python's fork hooks.
 """
 
 entropy: Final = os.urandom
+
+_HOST: Final = re.sub(rb"[^\w.-]", b"-", socket.gethostname().encode(errors="replace"))[:64]
+
+
+def signature() -> bytes:
+    """Return this process, its host and the time; see `methods.lock_holder`."""
+    return b"%07d@%b@%d" % (process_id(), _HOST, time.time() * MS_PER_S)
 
 
 def new_random() -> random.Random:

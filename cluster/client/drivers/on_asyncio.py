@@ -178,6 +178,7 @@ class AsyncioDriver:
     def __init__(self, seeds: Sequence[str], codec: CodecName, access: ClientAccess) -> None:
         self.now: Final = host.now
         self.rng: Final = host.UniqueRandom(host.entropy)
+        self.signature: Final = host.signature
         self.sleep: Final = asyncio.sleep
         self.new_event: Final = _Event
         self.new_block: Final = _Block

@@ -163,6 +163,7 @@ class ThreadsDriver:
     ) -> None:
         self.now: Final = host.now
         self.rng: Final = host.UniqueRandom(host.entropy)
+        self.signature: Final = host.signature
         self._background: Final = Background()
         self.new_event: Final = self._background.new_event
         self.start_soon: Final = self._background.start_soon

@@ -18,13 +18,13 @@ import trio
 from cluster.client.drivers.access import ClientAccess
 from cluster.client.drivers.client_connections import ClientConnections
 from cluster.client.drivers.framing import WholeFrames
-from cluster.client.drivers.host import UniqueRandom, process_id
+from cluster.client.drivers.host import UniqueRandom, process_id, signature
 from cluster.client.drivers.limits import DIAL_TIMEOUT_S
 from cluster.client.drivers.loops import elsewhere
 from cluster.client.machine.call_log import begin
 from cluster.client.machine.core import ClientCore
 from cluster.client.machine.operation import BatchOperation
-from cluster.environment import Environment
+from cluster.environment import Environment, SimulatedEnvironment
 from cluster.errors import ConnectionLost, Unavailable, WrongContext
 from cluster.net.forking import notify_after_fork, notify_late
 from cluster.net.interface import Connection
@@ -88,6 +88,9 @@ class TrioDriver:
         transport_name: str,
     ) -> None:
         self.rng: Final = UniqueRandom(environment.entropy)
+        self.signature = signature
+        if isinstance(environment, SimulatedEnvironment):
+            self.signature = lambda: b"1@simulated@%d" % environment.wall_ms()
         self.now: Final = environment.now
         self.sleep: Final = trio.sleep
         self.new_event: Final = _Event

@@ -42,7 +42,8 @@ Request = ClientRequest | ControlRequest
 
 QUESTIONS: Final = frozenset((
     "actor", "actors", "busiest_clients", "channels", "clients", "config", "databases", "events",
-    "evictions", "hints", "hints_drained", "hot_keys", "key_counts", "keys", "large_keys",
+    "evictions", "hints", "hints_drained", "hot_keys", "incidents", "key_counts", "keys",
+    "large_keys",
     "large_writes", "latency", "members", "merkle", "overview", "partitions", "plan", "queues",
     "record", "report", "ring", "sequence", "slow_requests", "stats", "status", "story", "trace",
 ))  # fmt: skip

@@ -179,7 +179,7 @@ class Cache(AtomicCache):
 
     def _lease(self, key: bytes, ttl_s: float) -> Lease:
         encode_key(key, self._prefix)  # fail early if the key is too long
-        return Lease(self._decide, self._driver, key, ttl_s, self._timeout_s)
+        return Lease(self._decide, self._driver, key, ttl_s, self._timeout_s, is_signed=True)
 
     def watch(
         self, key: Key, *, every: Duration = WATCH_EVERY_S, timeout: Duration | None = None
@@ -289,9 +289,18 @@ class Cache(AtomicCache):
         timeout: Duration | None,  # noqa: ASYNC109 - as above
         delete_many: Callable[[list[bytes]], Awaitable[object]],
     ) -> None:
-        with one_call(self._driver, "clear"):
+        whole, count = one_call(self._driver, "clear"), 0
+
+        async def delete_counted(keys: list[bytes]) -> None:
+            nonlocal count
+            try:
+                await delete_many(keys)
+            finally:
+                whole.call.key_count = count = count + len(keys)
+
+        with whole:
             listing = self._listed(prefix, match, timeout, with_claims=True)
-            await listing.delete(delete_many)
+            await listing.delete(delete_counted)
         if self._near is not None:
             self._near.note_clear(listing.full_prefix)
 

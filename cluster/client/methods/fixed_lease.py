@@ -7,8 +7,9 @@ Example: a caller wants a lock without an expiry. `Lease` adds it for five secon
 that removes this expiry gets no answer, and neither do its retries. The caller gets the error. A
 background task then deletes the lock as soon as the nodes answer, however long that takes.
 
-The value holds a random acquisition id, the random id of the last extension, and a digest of the
-caller's token. Any process that knows the token can release or extend the lock. Tokens may be
+The value holds a random acquisition id, the random id of the last extension, the holder's
+signature (`lock_holder`), and a digest of the caller's token.
+Any process that knows the token can release or extend the lock. Tokens may be
 reused: a delayed request cannot affect a later acquisition, because it is conditional on the stamp
 or the whole value. The extension id tells a caller whose request got no answer whether it took
 effect.
@@ -23,10 +24,12 @@ from typing import Any, Final, Self
 
 from cluster.client.drivers.time_check import check_time
 from cluster.client.entry import Stamp
+from cluster.client.machine.call_log import waiting_for
 from cluster.client.machine.operation import KeepOperation
-from cluster.client.methods.calls import Calls, cluster_time_s
+from cluster.client.methods.calls import Calls, cluster_time_s, one_call
 from cluster.client.methods.error_log import warn
 from cluster.client.methods.lease import RENEWAL_ANSWER_S, Lease
+from cluster.client.methods.lock_holder import ACQUISITION_END, HEAD
 from cluster.client.methods.retry_pauses import PASSING, PAUSE_MAX_S, Waiting
 from cluster.client.values import TTL_S_MAX, encode_key, has_stamp, ttl_to_ms
 from cluster.core.messages.leases import KeepLease
@@ -34,7 +37,7 @@ from cluster.core.messages.operations import AtomicKind
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import wall_ms_of
 from cluster.core.types import MS_PER_S, Level
-from cluster.errors import ClusterError, Effect, InvalidValue, Timeout, Unavailable
+from cluster.errors import ClusterError, Contended, Effect, InvalidValue, Timeout, Unavailable
 
 # ruff: noqa: SLF001 - the internals of `Calls` belong to this package
 
@@ -51,8 +54,6 @@ background task alone is not enough, because the process may exit right afterwar
 """
 
 _DIGEST_BYTES: Final = 16
-_HEAD: Final = bytes((rec.BYTES,)) + rec.FIXED_LEASE_PREFIX
-_ACQUISITION_END: Final = len(_HEAD) + rec.LEASE_OWNER_BITS // 4
 
 
 class FixedLease(Lease):
@@ -79,8 +80,8 @@ class FixedLease(Lease):
     def new(cls, calls: Calls, key: bytes, token: bytes, ttl_s: float) -> Self:
         """Prepare an attempt to acquire a lock."""
         # The value has its final size from the start, so that a full node accepts extensions.
-        ids = _new_id(calls), _new_id(calls)
-        return cls(calls, key, ttl_s, b"%b%b:%b:%b" % (_HEAD, *ids, _digest(token)))
+        fields = _new_id(calls), _new_id(calls), calls._driver.signature(), _digest(token)
+        return cls(calls, key, ttl_s, HEAD + b":".join(fields))
 
     @staticmethod
     async def read(calls: Calls, key: bytes) -> bytes | None:
@@ -95,7 +96,7 @@ class FixedLease(Lease):
         retried = _persisted if to_release else _retried
         record = await retried(calls, partial(calls._read_value, key, None))
         body = b"" if record is None else rec.body_of(record)
-        if record is None or not (body.startswith(_HEAD) and body.endswith(_digest(token))):
+        if record is None or not (body.startswith(HEAD) and body.endswith(_digest(token))):
             return None
         lease = cls(calls, key, inf, body)
         lease._last_stamp, lease._expiry_ms = rec.stamp_of(record), rec.expiry_of(record)
@@ -115,15 +116,13 @@ class FixedLease(Lease):
         deadline = self._driver.deadline(wait_s)
         if is_renewed:
             key = encode_key(self.key, self.calls._prefix)
-            self._kept = KeepLease(key, self._body[:_ACQUISITION_END], ttl_to_ms(self._ttl_s))
+            self._kept = KeepLease(key, self._body[:ACQUISITION_END], ttl_to_ms(self._ttl_s))
         try:
             await self._tell_nodes(is_wanted=True)
-            while not await _retried(self.calls, self.try_take, deadline - self._now()):
-                if not wait_s or self._now() + sleep_s > deadline:
-                    await self._tell_nodes(is_wanted=False)
-                    return False
-                await self._driver.new_event().wait(sleep_s)  # this ends when the client closes
-                await self._tell_nodes(is_wanted=True)
+            is_held = await _retried(self.calls, self.try_take, deadline - self._now())
+            if not (is_held or (wait_s and await self._wait_until(deadline, sleep_s))):
+                await self._tell_nodes(is_wanted=False)
+                return False
             if is_renewed:
                 self._driver.start_soon(self._keep_renewed)
         except BaseException:
@@ -134,6 +133,18 @@ class FixedLease(Lease):
                 await self._tell_nodes(is_wanted=False)
             raise
         return True
+
+    async def _wait_until(self, deadline: float, sleep_s: float) -> bool:
+        """Keep trying to take the lock, as one call. The nodes learn of its timeout by that."""
+        with suppress(Contended), one_call(self._driver, "lock"):
+            while self._now() + sleep_s <= deadline:
+                with waiting_for("contention"):
+                    await self._driver.new_event().wait(sleep_s)  # this ends when the client closes
+                await self._tell_nodes(is_wanted=True)
+                if await _retried(self.calls, self.try_take, deadline - self._now()):
+                    return True
+            raise self.timeout_error()
+        return False
 
     async def _keep_renewed(self) -> None:
         await self._renew_until(self._over, inf)
@@ -187,8 +198,8 @@ class FixedLease(Lease):
             InvalidValue: the new TTL would exceed `TTL_S_MAX`.
             ClusterError: the nodes did not answer, or the outcome is unknown.
         """
-        digest = self._body.rpartition(b":")[2]
-        body = b"%b:%b:%b" % (self._body[:_ACQUISITION_END], _new_id(self.calls), digest)
+        rest = self._body[ACQUISITION_END + 1 :].partition(b":")[2]
+        body = b"%b:%b:%b" % (self._body[:ACQUISITION_END], _new_id(self.calls), rest)
         while True:
             if is_added and self._expiry_ms == rec.NO_EXPIRY:
                 return False
@@ -249,16 +260,12 @@ class FixedLease(Lease):
             options["expiry_ms"] = max(self._expiry_ms, renewed_ms)
         return await self.calls._decide(key, kind, **options)
 
-    def _is_own(self, record: bytes) -> bool:
-        return rec.body_of(record).startswith(self._body[:_ACQUISITION_END])
-
     def _note_change(self, record: bytes) -> None:
-        super()._note_change(record)
         body, self._expiry_ms = rec.body_of(record), rec.expiry_of(record)
         # `touch` changes only the expiry.
         is_longer = (self._expiry_ms - wall_ms_of(record)) / MS_PER_S > self._ttl_s
         self._is_extended |= is_longer or body != self._body
-        self._body = body
+        super()._note_change(record)
 
     @property
     def _is_fresh(self) -> bool:

@@ -27,11 +27,20 @@ from math import inf
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from cluster.client.entry import Stamp
+from cluster.client.methods.lock_holder import ACQUISITION_END, HEAD, SIGNATURE, holder_text
 from cluster.client.methods.retry_pauses import PASSING, PAUSE_MAX_S, AttemptDelays, Waiting
 from cluster.client.values import TTL_S_MAX, has_stamp, ttl_to_ms
 from cluster.core.messages.operations import PROTECTED, AtomicKind
-from cluster.core.storage.record import LEASE_OWNER_BITS, body_of, lease_body, stamp_of
-from cluster.errors import ClusterError, Effect, InvalidValue, Timeout
+from cluster.core.storage.record import (
+    ENCODING_BYTES,
+    LEASE_OWNER_BITS,
+    body_of,
+    lease_body,
+    stamp_of,
+)
+from cluster.core.telemetry.client_failures import LOCK_HELD
+from cluster.core.types import MS_PER_S
+from cluster.errors import ClusterError, Contended, Effect, InvalidValue, Timeout
 
 if TYPE_CHECKING:
     from cluster.client.drivers.base import Driver, OneShotEvent
@@ -112,6 +121,7 @@ class Lease:
         ttl_s: seconds until the lease expires if it is not renewed.
         call_timeout_s: the timeout of each operation.
         body: the value, given only by `FixedLease`. It also disables the check of `ttl_s`.
+        is_signed: whether the value names its holder; see `lock_holder`.
 
     Attributes:
         key: the lease's key.
@@ -131,6 +141,8 @@ class Lease:
         ttl_s: float,
         call_timeout_s: float,
         body: bytes = b"",
+        *,
+        is_signed: bool = False,
     ) -> None:
         self.token: Stamp | None = None
         self.other: bytes | None = None
@@ -147,6 +159,8 @@ class Lease:
         self._body = body or lease_body(
             driver.rng.getrandbits(LEASE_OWNER_BITS) or 1
         )  # 0 denotes a reservation
+        if is_signed:
+            self._body = b"%b%b:%b" % (HEAD, self._body[ENCODING_BYTES:], driver.signature())
         self._process: Final = os.getpid()
         self._ends_at = -inf
         """When this client must stop using the lease, on the client's clock."""
@@ -225,6 +239,8 @@ class Lease:
         Args:
             replaced: the value to replace. If empty, the key must be absent.
         """
+        if self.other is not None and self._body.startswith(HEAD):  # waiting is not holding
+            self._body = SIGNATURE.sub(self._driver.signature(), self._body)
         asked_at = self._now()
         was_in_doubt, self._in_doubt = self._in_doubt, True
         self._taking_until = asked_at + self._call_timeout_s
@@ -265,6 +281,12 @@ class Lease:
         self.token = Stamp(stamp)
         self._in_doubt = False
         return True
+
+    def timeout_error(self) -> Contended:
+        """Return the error for a caller that gives up on a lock, with the last holder it saw."""
+        wall_s = self._driver.core.time.wall_ms(self._now()) / MS_PER_S
+        holder = holder_text(body_of(self.other) if self.other else b"", wall_s)
+        return Contended(f"{LOCK_HELD}{holder}; try again, or increase `timeout`")
 
     def assume_marked(self) -> None:
         """Assume that a waiter has marked the lease, which saves the request to find out."""
@@ -417,11 +439,12 @@ class Lease:
 
     def _is_own(self, record: bytes) -> bool:
         """Return whether a record belongs to this lease."""
-        return body_of(record) == self._body
+        return body_of(record)[:ACQUISITION_END] == self._body[:ACQUISITION_END]
 
     def _note_change(self, record: bytes) -> None:
         """Make the next write conditional on this newer record of the same lease."""
         self._last_stamp, self._may_be_marked = stamp_of(record), True
+        self._body = body_of(record)
 
     async def _if_held(self, kind: AtomicKind, body: bytes, limit_s: float) -> bytes:
         """Replace or delete the lease. Return the new stamp, or empty bytes if it is gone."""

@@ -144,10 +144,7 @@ async def _take(lease: Lease, line: LockLine, waiting: Waiting) -> None:
         try:
             if await line.try_take(lease, waiting):
                 return
-            why: ClusterError = Contended(
-                "the lock was held by others until the timeout expired: try again, or increase "
-                "`timeout`"
-            )
+            why: ClusterError = lease.timeout_error()
         except PASSING as error:
             why = error
         await waiting.pause(why, line.next_pause_s() if isinstance(why, Contended) else None)

@@ -7,6 +7,8 @@ from cluster.core.telemetry.calls import Call
 
 CONTENDED: Final = "timed out due to contention on the same key: nothing was done, try again later"
 """A coordinator's error for a change that waited behind others. Callers report it as a reason."""
+LOCK_HELD: Final = "the lock was held by others until the timeout expired: "
+"""Begins the reason of a caller that gave up on a lock. The holder follows, up to a semicolon."""
 GAVE_UP_S: Final = 0.1
 """A caller that leaves after waiting this long for the cluster has probably timed out."""
 
@@ -49,6 +51,8 @@ def kind_of(call: Call) -> FailureKind:
 
     if waited_s("contention") > call.took_s / 2 or CONTENDED in call.reason:
         return FailureKind.CONTENTION
+    if call.reason.startswith(LOCK_HELD) and not waited_s("contention"):
+        return FailureKind.EXPECTED  # the caller only tried whether the lock is free
     has_left = call.outcome in ("cancelled", "lost")
     if has_left and call.took_s - waited_s("blocked", "loader") >= GAVE_UP_S:
         return FailureKind.CALL

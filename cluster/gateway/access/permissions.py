@@ -111,6 +111,7 @@ TOPICS: Final[Mapping[str, Permission]] = {
     "story": _needs(ADMIN),
     "clients": _needs(ADMIN),
     "busiest_clients": _needs(ADMIN),
+    "incidents": _needs(ADMIN, READ, keys=Keys.ALL),
     "large_writes": _needs(ADMIN, READ, keys=Keys.ALL),
     "sequence": _needs(ADMIN),
     "plan": _needs(ADMIN),

@@ -9,9 +9,10 @@ from actors import Context
 from actors.calls import client_name
 from cluster.core.messages.operations import CallReport, chain_of, client_of
 from cluster.core.telemetry.calls import OK, REASON_CHARS_MAX, STEPS_MAX, Call
-from cluster.core.telemetry.client_failures import kind_of
+from cluster.core.telemetry.client_failures import LOCK_HELD, FailureKind, kind_of
+from cluster.core.telemetry.incidents import Incident, IncidentKind
 from cluster.errors import ProtocolError
-from cluster.services.call_records import note_call
+from cluster.services.call_records import key_text, note_call
 from cluster.services.decisions import DecisionSums, SumsDue
 from cluster.services.node_context import NodeContext
 from cluster.services.vocabulary import Decision
@@ -74,12 +75,23 @@ class CallReports:
         if call.outcome != OK:  # the calls that the client left out probably failed alike
             count = 1 + max(0, left_out)
             self._node.client_failures.add(kind_of(call), "front_door", call.reason, client, count)
+        self._note_incident(call, client)
         if not self._reports_left:
             self._dropped.value += 1
             self._sums.add(ctx, Decision.CALLS_OMITTED, "", int(report.outcome != OK))
             return
         self._reports_left -= 1
         note_call(self._node, client_name(chain), call, now)
+
+    def _note_incident(self, call: Call, client: str) -> None:
+        """Record a `clear` or a timeout on a lock, which a node sees only as ordinary requests."""
+        if call.name == "clear" and (call.outcome == OK or call.key_count > 0):
+            self._node.incidents.add_flush("front_door", "a clear", client, max(0, call.key_count))
+        elif call.name == "lock" and call.outcome != OK and kind_of(call) is FailureKind.CONTENTION:
+            text = f"a caller gave up on a lock after {call.took_s:.1f} s"
+            key = repr(key_text(call.key)) if call.key else ""
+            holder = call.reason.partition(LOCK_HELD)[2].rpartition(";")[0]
+            self._node.incidents.add(Incident(IncidentKind.LOCK_TIMEOUT, text, key, holder))
 
 
 class ClientAddresses:

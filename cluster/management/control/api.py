@@ -513,6 +513,7 @@ class ControlApi(ControlAccess):
             "large_writes": partial(
                 large_writes_topic, self._node, self.access_control.large_writes
             ),
+            "incidents": self._incidents,
             "config": self._configuration,
             "sync": self._sync,
             "drain": self._drain.answer,
@@ -665,6 +666,10 @@ class ControlApi(ControlAccess):
     async def _latency(self, _: Arguments, _timeout_s: float) -> Any:
         """Latency histograms of operations, by op."""
         return latency_body(self.registry)
+
+    async def _incidents(self, _: Arguments, _timeout_s: float) -> Any:
+        """The recent `incidents` of applications, with their keys and clients."""
+        return {"node": self._node.node_id, "incidents": self._node.incidents.rows(has_names=True)}
 
     async def _configuration(self, given: Arguments, _timeout_s: float) -> Any:
         """Every option of this node, with the unit in its name; `described`: as rows for people."""

@@ -101,7 +101,7 @@ class LiveTopics:
         `status` (with `local`), `members`, `ring`, `hints` and `stats` are as those topics answer,
         but `stats` has only the metrics that `cluster.management.diagnosis` needs. `history` has
         the samples after `after`. `actors` has the counters of the six subsystems, except those
-        that are disabled.
+        that are disabled. `incidents` lacks the keys and clients of that topic.
         """
         after = given.whole("after", default=0, low=0, high=NUMBER_MAX)
         skipped = self._skipped(given)
@@ -123,6 +123,7 @@ class LiveTopics:
         if self._node.refs.history is not None and "history" not in skipped:
             samples = await ask(self._node.refs.history, GetHistory(after), timeout_s)
         body["history"] = {"step_s": STEP_S, "samples": [row_of_sample(each) for each in samples]}
+        body["incidents"] = self._node.incidents.rows(has_names=False)
         body["actors"] = {}
         for name in SUBSYSTEMS:  # the whole tree is expensive: it has an actor per client
             with suppress(NoSuchActor):  # it is disabled

@@ -9,6 +9,8 @@ of its time.
 
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
 from typing import Any, Final
 
 import attrs
@@ -40,6 +42,7 @@ from cluster.management.diagnosis.answers import (
     SurveyedMember,
     ask_or_partial,
     holder_of_ordered,
+    incidents_in,
 )
 from cluster.management.diagnosis.checks import diagnose
 from cluster.management.diagnosis.findings import Check, Survey
@@ -57,6 +60,8 @@ ANSWER_SHARE: Final = 0.5
 """A node counts as silent after this share of the request's timeout."""
 DATABASES_SHARE: Final = 0.4
 """The share for checking the ordered databases afterwards."""
+NAMES_SHARE: Final = 0.1
+"""The share for asking which keys and clients the incidents are about."""
 DEAD_WAIT_S: Final = 0.25
 """How long an overview waits for a member that counts as dead, if all members are near."""
 TIMES_KEPT: Final = 3
@@ -111,6 +116,8 @@ class Overview:
         """By number: the samples of all nodes together, as they are shown."""
         self._events: Final[deque[dict[str, Any]]] = deque(maxlen=EVENTS_MAX)
         self._body: dict[str, Any] | None = None
+        self._named_findings: list[dict[str, Any]] = []
+        """The findings of `_body` with the keys and clients of incidents; empty if none has any."""
         self._replicas = 1
         """How many nodes own each key."""
         self._fresh_until = 0.0
@@ -128,6 +135,9 @@ class Overview:
                 interval_s: float = self._body["interval_s"]
                 self._fresh_until = self._node.environment.now() + interval_s / 2
             body = self._body | {"is_admin": Scope.ADMIN in given.asker.scopes}
+            may_read = Scope.READ in given.asker.scopes and not given.asker.key_prefixes
+            if self._named_findings and body["is_admin"] and may_read:
+                body["findings"] = self._named_findings
             if not given.has("history_of"):
                 return body
             wanted = given.text("history_of")
@@ -189,6 +199,7 @@ class Overview:
             for each in survey.members
         ]
         survey = attrs.evolve(survey, members=fastest)
+        self._named_findings = await self._with_names(survey, members, NAMES_SHARE * timeout_s)
         databases = ordered.body["databases"] if ordered and ordered.body else []
         is_changing = any(x["change"] or x["digest"] != ring["digest"] for x in rings.values())
         summary = summary_of(rows, is_changing=is_changing)
@@ -211,6 +222,20 @@ class Overview:
             "history": list(self._history.values()),
             "events": list(self._events),
         }
+
+    async def _with_names(
+        self, survey: Survey, members: Sequence[Mapping[str, Any]], limit_s: float
+    ) -> list[dict[str, Any]]:
+        """Ask for the keys and clients of incidents, and return the findings with them."""
+        named = dict[str, Any]()
+        with trio.move_on_after(limit_s), suppress(ClusterError):  # the findings then lack them
+            for row in (each for each in members if survey.incidents.get(each["id"])):
+                is_own = row["id"] == self._node.node_id
+                other = partial(ask_member, self._node, row["id"], row["address"])
+                body = await (self._answer if is_own else other)("incidents", {}, limit_s)
+                named[row["id"]] = body["incidents"]
+        incidents = {**survey.incidents, **named}
+        return findings_of(attrs.evolve(survey, incidents=incidents)) if named else []
 
     def _forget_the_future(self) -> None:
         """Drop the samples from before the clock was set back: no newer one would follow them."""
@@ -377,7 +402,8 @@ def survey_of(
         for each in reports
     ]
     members, rings, stats = (_answers_to(reports, topic) for topic in ("members", "ring", "stats"))
-    return Survey((), statuses, members, rings, stats, ordered, samples, partitions, asker)
+    survey = Survey((), statuses, members, rings, stats, ordered, samples, partitions, asker)
+    return attrs.evolve(survey, incidents=incidents_in(reports))
 
 
 def findings_of(survey: Survey) -> list[dict[str, Any]]:

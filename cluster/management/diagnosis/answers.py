@@ -129,3 +129,8 @@ def span_text(losses: Sequence[Mapping[str, int]]) -> str:
     until_ms = max(each["until_ms"] for each in losses)
     until = time_text(until_ms + 999)  # rounds up
     return f"from {time_text(from_ms)} to {until}" if from_ms else f"at any time up to {until}"
+
+
+def incidents_in(answers: Sequence[Answer]) -> dict[str, Any]:
+    """Return the `incidents` of each node's last answer that has them."""
+    return {x.member.id: x.body["incidents"] for x in answers if "incidents" in (x.body or ())}

@@ -6,6 +6,7 @@ from typing import Final
 from cluster.management.diagnosis.actor_checks import check_actors
 from cluster.management.diagnosis.advice import with_restarts
 from cluster.management.diagnosis.answers import Answer
+from cluster.management.diagnosis.application_checks import check_application
 from cluster.management.diagnosis.backup_checks import check_backups
 from cluster.management.diagnosis.causes import with_causes
 from cluster.management.diagnosis.client_checks import check_clients
@@ -58,6 +59,7 @@ def _check_all(situation: Situation) -> Iterator[Finding]:
     yield from check_load(situation)
     yield from check_clients(situation)
     yield from check_traffic(situation)
+    yield from check_application(situation)
     yield from check_redis(situation)
     yield from check_hosts(situation)
     yield _clocks(answered, situation.nodes)

@@ -6,13 +6,21 @@ cluster causes are wrong, once they last and for as long as they continue.
 
 from collections.abc import Iterator, Sequence
 from itertools import batched
+from math import inf
 from typing import Final
 
 import attrs
 
 from cluster.core.telemetry.client_failures import FailureKind
 from cluster.core.telemetry.history import STEP_S
+from cluster.core.telemetry.incidents import IncidentKind
 from cluster.management.diagnosis.advice import MAKING_ROOM, as_consequence
+from cluster.management.diagnosis.application_checks import (
+    SCRIPT_ADVICE,
+    incidents_of,
+    incidents_text,
+    long_script_at,
+)
 from cluster.management.diagnosis.findings import Check, Finding, judged, named
 from cluster.management.diagnosis.node_answers import NodeAnswers, age_text
 from cluster.management.diagnosis.situation import Situation
@@ -42,10 +50,7 @@ _CHECKS: Final = {
     FailureKind.CONTENTION: (
         Check.CONTENTION,
         "Calls have failed because of contention",
-        (
-            "unless these callers expect to find a lock taken, hold it for less time or raise "
-            "their timeout (hypercache slow-requests names the keys)"
-        ),
+        "raise the timeout, or spread the changes (hypercache slow-requests names the keys)",
     ),
     FailureKind.DISCONNECT: (
         Check.DISCONNECTS,
@@ -63,10 +68,21 @@ def check_clients(situation: Situation) -> Iterator[Finding]:
         if seen := _seen(situation, kind):
             nodes = [each.id for each in situation.nodes if kind in each.failure_ages_s]
             finding = judged(check, seen, advice, headline=headline, is_warning=True).about(nodes)
+            if kind == FailureKind.CONTENTION:
+                finding = _with_locks(situation, finding)
             if kind != FailureKind.DISCONNECT:
                 refusals.append(finding)
             yield finding
     yield _requests(situation, refusals)
+
+
+def _with_locks(situation: Situation, contention: Finding) -> Finding:
+    """Name the locks that callers have timed out on, and their holders."""
+    if not (locks := incidents_of(situation, IncidentKind.LOCK_TIMEOUT)):
+        return contention
+    seen = f"{incidents_text(locks)}; {contention.seen}"
+    advice = "stop the holder if it hangs; if not, hold the lock for less time or raise the timeout"
+    return attrs.evolve(contention, headline="Callers time out on a lock", seen=seen, advice=advice)
 
 
 def _requests(situation: Situation, refusals: Sequence[Finding]) -> Finding:
@@ -87,6 +103,14 @@ def _requests(situation: Situation, refusals: Sequence[Finding]) -> Finding:
     cause = ""
     if situation.is_broken:
         advice = as_consequence(situation)
+    elif (
+        any(
+            long_script_at(situation, x.failure_ages_s.get(FailureKind.CALL, inf))
+            for x in situation.nodes
+        )
+        and not lasting
+    ):
+        advice, cause = SCRIPT_ADVICE, Check.SCRIPTS
     if refusals and not seen:
         seen = "; ".join(each.headline.lower() for each in refusals)
         advice, cause = refusals[0].advice, refusals[0].check

@@ -24,6 +24,7 @@ class Check(enum.StrEnum):
     CLOCKS = "clocks agree"
     COMPARISONS = "copies are compared"
     CONNECTIONS = "there is room for connections"
+    CONSUMERS = "queues are consumed"
     CONTAINERS = "nodes fit into their containers"
     CONTENTION = "no calls fail by contention"
     CPU = "nodes are not overloaded"
@@ -33,6 +34,7 @@ class Check(enum.StrEnum):
     DISTANCE = "nodes are close to each other"
     EVENT_OPTIONS = "one setting for keyspace events"
     FAULTS = "no faults are injected"
+    FLUSHES = "no queues are flushed"
     HEADROOM = "the others can take the load of a node"
     HINTS = "missed writes arrive"
     LARGE_WRITES = "large values are written sparingly"
@@ -52,6 +54,7 @@ class Check(enum.StrEnum):
     RELEASES = "one release"
     REQUESTS = "requests succeed"
     RINGS = "one ring on all nodes"
+    SCRIPTS = "scripts are short"
     STALLS = "nodes do not stall"
     SUSPICIONS = "no running node is taken for dead"
     TARGETS = "targets answer"
@@ -122,6 +125,8 @@ class Survey:
     """By node id: its answer to `large_writes`, if it is flooded and the asker may know."""
     failure_reasons: Mapping[str, Sequence[str]] = attrs.field(factory=dict)
     """By `FailureKind`: the recent reasons and clients, latest first, if the asker may know."""
+    incidents: Mapping[str, Sequence[Mapping[str, Any]]] = attrs.field(factory=dict)
+    """By node id: the fields of each `Incident`, with keys and clients if the asker may know."""
 
 
 def named(nodes: Iterable[str], between: str = "; ") -> str:

@@ -1,12 +1,15 @@
-"""Checks of `hypercache doctor` for long scripts, and for Redis commands that nodes refuse."""
+"""Checks of `hypercache doctor` for Redis commands that nodes refuse."""
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+import attrs
+
 from cluster.core.telemetry.recent import LONG_SCRIPT_S
 from cluster.management.diagnosis.advice import as_consequence, with_restarts
-from cluster.management.diagnosis.findings import Check, Finding, judged, named, nodes_that
+from cluster.management.diagnosis.application_checks import SCRIPT_ADVICE, long_script_at
+from cluster.management.diagnosis.findings import Check, Finding, judged, named
 from cluster.management.diagnosis.node_answers import DAY_S, HOUR_S, NodeAnswers, age_text
 from cluster.management.diagnosis.situation import Situation
 from cluster.redis.core.refused_commands import ADVICE, RefusalReason
@@ -41,16 +44,19 @@ _MENDED_BY_OPTIONS: Final = (RefusalReason.WRONG_DATABASE, RefusalReason.TOO_LAR
 
 
 def check_redis(situation: Situation) -> Iterator[Finding]:
-    """Report each reason for which commands were refused lately, and long scripts."""
-    yield from _check_scripts(situation.nodes)
+    """Report each reason for which commands were refused lately."""
     for reason, (check, headline) in REFUSAL_CHECKS.items():
-        if seen := _refused(situation.nodes, reason):
-            advice = ADVICE[reason]
+        seen, age_s = _refused(situation.nodes, reason)
+        if seen:
+            advice, cause = ADVICE[reason], ""
             if reason in _MENDED_BY_OPTIONS:
                 advice = with_restarts(situation, advice)
             elif reason is RefusalReason.CLIENT_LEFT and situation.is_broken:
                 advice = as_consequence(situation)
-            yield judged(check, seen, advice, headline=headline, is_warning=True)
+            elif reason is RefusalReason.CLIENT_LEFT and long_script_at(situation, age_s):
+                advice, cause = SCRIPT_ADVICE, Check.SCRIPTS
+            finding = judged(check, seen, advice, headline=headline, is_warning=True)
+            yield attrs.evolve(finding, caused_by=cause)
 
 
 def long_scripts(nodes: Sequence[NodeAnswers]) -> dict[str, float]:
@@ -59,20 +65,8 @@ def long_scripts(nodes: Sequence[NodeAnswers]) -> dict[str, float]:
     return {node: took_s for node, took_s in longest_s.items() if took_s >= LONG_SCRIPT_S}
 
 
-def _check_scripts(nodes: Sequence[NodeAnswers]) -> Iterator[Finding]:
-    if long := long_scripts(nodes):
-        yield judged(
-            "scripts are short",
-            named(f"one has run for {took_s:.1f} s on {x}" for x, took_s in long.items()),
-            "split it, or lower --ordered-steps-max: all other commands of its database "
-            "wait for it (hypercache slow-requests names its keys once it has ended)",
-            headline=nodes_that(long, "has run", "have run") + " a long script or command",
-            is_warning=True,
-        ).about(long)
-
-
-def _refused(nodes: Sequence[NodeAnswers], reason: RefusalReason) -> str:
-    """Describe the commands that were lately refused for this reason; empty if none were."""
+def _refused(nodes: Sequence[NodeAnswers], reason: RefusalReason) -> tuple[str, float]:
+    """Describe the commands that were lately refused for a reason, if any, and give their age."""
     told_s = DROP_TOLD_S if reason is RefusalReason.CLIENT_LEFT else REFUSAL_TOLD_S
     counts = Counter[str]()
     ages_s: dict[str, float] = {}
@@ -84,9 +78,9 @@ def _refused(nodes: Sequence[NodeAnswers], reason: RefusalReason) -> str:
                 counts[name] += int(node.metric("resp_refused_total", command=name, reason=reason))
                 ages_s[node.id] = min(age_s, ages_s.get(node.id, age_s))
     if not counts:
-        return ""
+        return "", 0.0
     commands = named((f"{count:,} {name.upper()}" for name, count in counts.most_common()), ", ")
     return (
         f"refused: {commands}, the last {age_text(min(ages_s.values()))} ago; the clients are in "
         f"the log of {named(ages_s, ', ')}"
-    )
+    ), min(ages_s.values())

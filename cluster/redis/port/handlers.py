@@ -428,17 +428,31 @@ async def _flush(
     identity, selected = client.identity, client.database
     try:
         if client.port is PortKind.ALL:
-            event = "Redis FLUSHDB" if name == "flushdb" else "Redis FLUSHALL"
-            trace = partial(services.reports.log.trace_flush, event, client)
-            await services.keyspace.flush(selected if name == "flushdb" else None, identity, trace)
+            await _flush_records(services, client, selected if name == "flushdb" else None)
         ordered = {*DATABASES} if client.port is PortKind.ORDERED else {selected} & {*DATABASES}
         if name == FLUSH_OTHERS:
             ordered.remove(selected)
         if name != "flushdb" and ordered:
-            await services.ordered.flush_all(identity, ordered)
+            await services.ordered.flush_all(identity, ordered, client.traced_as)
     except ClusterError as error:
         return _deleted_in_part("keys", error)
     return OK
+
+
+async def _flush_records(services: Services, client: RespClient, database: int | None) -> None:
+    """Flush a database that is not ordered, or all of them. Even a part of that is recorded."""
+    log, name, count = services.reports.log, "FLUSHALL" if database is None else "FLUSHDB", 0
+
+    def on_deleted(keys: Sequence[bytes], outcomes: Sequence[object]) -> None:
+        nonlocal count
+        count += len(keys)
+        log.trace_flush(f"Redis {name}", client, keys, outcomes)
+
+    try:
+        await services.keyspace.flush(database, client.identity, on_deleted)
+    finally:
+        what = name if database is None else f"{name} of {database}"
+        log.node.incidents.add_flush("resp", what, client.traced_as, count)
 
 
 def _deleted_in_part(things: str, error: ClusterError) -> Problem:

@@ -1,4 +1,4 @@
-"""When the consumers of streams have last asked for entries, as far as one leader knows.
+"""When consumers have last asked for members of queues, as far as one leader knows.
 
 A consumer that gets nothing changes no row, so these times are only in the leader's memory.
 Programs remove consumers that seem idle. So a time that is not known counts as the latest possible.
@@ -7,8 +7,40 @@ Programs remove consumers that seem idle. So a time that is not known counts as 
 from collections import OrderedDict
 from typing import Final
 
+import attrs
+
 VISITS_MAX: Final = 50_000
 """Most consumers of a database whose last visit is remembered."""
+NO_GROUP_NAME: Final = b""
+
+
+@attrs.define(eq=False)
+class Consumption:
+    """The pops of one key or consumer group; see `commands.backlogs`. 0 is an unknown time.
+
+    Attributes:
+        row_left: the key's row after the last pop; None once a review has turned it into `left`.
+        left: the shortest backlog since the last pop.
+        reviews: how many in a row have found a longer one.
+    """
+
+    row_key: bytes
+    row_left: bytes | None
+    is_queue: bool = False
+    polled_since_ms: int = 0
+    asked_ms: int = 0
+    taken_ms: int = 0
+    left: int = 0
+    reviews: int = 0
+
+    @property
+    def rank(self) -> tuple[bool, bool, int]:
+        """How much it is worth remembering. A key for one reply is asked for only briefly."""
+        return (
+            self.reviews > 0,
+            self.asked_ms != self.polled_since_ms or not self.asked_ms,
+            self.asked_ms,
+        )
 
 
 class ConsumerVisits:

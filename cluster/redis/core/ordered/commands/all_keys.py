@@ -12,8 +12,10 @@ from cluster.redis.core.commands.scans import cursor_in, scan_options
 from cluster.redis.core.commands.syntax import check_flush, help_of, measured_key, misuse_of
 from cluster.redis.core.object_command import inspect
 from cluster.redis.core.ordered.commands import layout
+from cluster.redis.core.ordered.commands.backlogs import queued
 from cluster.redis.core.ordered.commands.keys import ON_ROWS, KeyRows, RowCell, key_in
 from cluster.redis.core.ordered.commands.members import SPARE_CANDIDATES
+from cluster.redis.core.ordered.rows import KeptFlush
 
 EXPIRED_AT_ONCE: Final = 1000
 """DBSIZE first deletes up to this many expired keys. It counts further ones, as Redis does."""
@@ -79,12 +81,16 @@ def _dbsize(keys: KeyRows, _: Sequence[bytes]) -> Answer:
 @ON_ROWS.executes("flushdb")
 def _flushdb(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     check_flush(arguments)
+    lengths = queued(keys)
     if keys.prefixes:
-        for cell in _all(keys):
+        count = len(cells := _all(keys))
+        for cell in cells:
             cell.end()
     else:
+        count = layout.counter(keys.rows, layout.KEY_COUNT)
         keys.rows.clear()
         keys.changed.update(dict.fromkeys(keys.changed))
+    keys.rows.flushes.append(KeptFlush(keys.rows.mark(), count, lengths))
     return OK
 
 

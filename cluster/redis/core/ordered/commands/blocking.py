@@ -8,14 +8,15 @@ from decimal import ROUND_CEILING
 from typing import Final, TypeAlias
 
 from cluster.core.storage.integers import INTEGER_MAX
-from cluster.redis.core.commands import sorted_sets
+from cluster.redis.core.commands import lists, sorted_sets
 from cluster.redis.core.commands.answers import NO_LIST, Answer
 from cluster.redis.core.commands.cell import SYNTAX, CommandError, integer_from, long_double_in
 from cluster.redis.core.commands.table import RedisCommand
 from cluster.redis.core.ordered.commands import streams
+from cluster.redis.core.ordered.commands.backlogs import note_pop
 from cluster.redis.core.ordered.commands.elements import RowList
 from cluster.redis.core.ordered.commands.keys import ON_ROWS, KeyRows, RowCell
-from cluster.redis.core.ordered.commands.moves import SIDES, is_first_of, lmove, rpoplpush
+from cluster.redis.core.ordered.commands.moves import SIDES, is_first_of, lmove
 
 _SCORES: Final = (b"MIN", b"MAX")
 _Taker: TypeAlias = Callable[[RowCell, int, bool], Sequence[Answer]]
@@ -93,12 +94,13 @@ def _members(cell: RowCell, count: int, is_lowest: bool) -> Sequence[Answer]:
     return [[member, score] for score, member in taken]
 
 
-def _pop_many(
-    take: _Taker, ends: tuple[bytes, bytes], keys: KeyRows, arguments: Sequence[bytes]
-) -> Answer:
-    names, is_first, count = _pop_in(arguments, ends)
+def _pop_many(take: _Taker, keys: KeyRows, arguments: Sequence[bytes], *, waits: bool) -> Answer:
+    names, is_first, count = _pop_in(arguments, SIDES if take is _elements else _SCORES)
     for key in names:
-        if taken := take(keys.cell(key), count, is_first):
+        taken = take(keys.cell(key), count, is_first)
+        if waits or take is _elements:  # the members of a polled sorted set may not be due yet
+            note_pop(keys, key, took=taken, waits=waits)
+        if taken:
             return [key, taken]
     return NO_LIST
 
@@ -107,28 +109,45 @@ def _pop_one(take: _Taker, keys: KeyRows, arguments: Sequence[bytes], *, is_firs
     """Take one member from the first key that has any. The last argument is the timeout."""
     for key in arguments[:-1]:
         for taken in take(keys.cell(key), 1, is_first):
+            note_pop(keys, key, took=True)
             return [key, *taken] if isinstance(taken, list) else [key, taken]
+        note_pop(keys, key, took=False)
     return NO_LIST
+
+
+@ON_ROWS.executes("lpop")
+def _lpop(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    return _polled(keys, arguments[0], lists.lpop(keys.cell(arguments[0]), arguments[1:]))
+
+
+@ON_ROWS.executes("rpop")
+def _rpop(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    return _polled(keys, arguments[0], lists.rpop(keys.cell(arguments[0]), arguments[1:]))
+
+
+def _polled(keys: KeyRows, key: bytes, answer: Answer) -> Answer:
+    note_pop(keys, key, took=key in keys.changed, waits=False)
+    return answer
 
 
 @ON_ROWS.executes("lmpop")
 def _lmpop(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
-    return _pop_many(_elements, SIDES, keys, arguments)
+    return _pop_many(_elements, keys, arguments, waits=False)
 
 
 @ON_ROWS.executes("zmpop")
 def _zmpop(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
-    return _pop_many(_members, _SCORES, keys, arguments)
+    return _pop_many(_members, keys, arguments, waits=False)
 
 
 @ON_ROWS.executes("blmpop")
 def _blmpop(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
-    return _lmpop(keys, arguments[1:])
+    return _pop_many(_elements, keys, arguments[1:], waits=True)
 
 
 @ON_ROWS.executes("bzmpop")
 def _bzmpop(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
-    return _zmpop(keys, arguments[1:])
+    return _pop_many(_members, keys, arguments[1:], waits=True)
 
 
 @ON_ROWS.executes("blpop")
@@ -153,9 +172,9 @@ def _bzpopmax(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
 
 @ON_ROWS.executes("blmove")
 def _blmove(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
-    return lmove(keys, arguments[:-1])
+    return lmove(keys, arguments[:-1], waits=True)
 
 
 @ON_ROWS.executes("brpoplpush")
 def _brpoplpush(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
-    return rpoplpush(keys, arguments[:-1])
+    return lmove(keys, [*arguments[:-1], b"RIGHT", b"LEFT"], waits=True)

@@ -8,6 +8,7 @@ from cluster.core.storage.integers import INTEGER_MAX, INTEGER_MIN
 from cluster.redis.core.commands.answers import NO_LIST, OK, Answer, MapOfPairs
 from cluster.redis.core.commands.cell import SYNTAX, CommandError, integer, integer_from
 from cluster.redis.core.commands.syntax import help_of, misuse_of, wrong_options
+from cluster.redis.core.ordered.commands.backlogs import note_pop
 from cluster.redis.core.ordered.commands.entries import RowStream
 from cluster.redis.core.ordered.commands.keys import ON_ROWS, KeyRows
 from cluster.redis.core.ordered.commands.stream_notes import (
@@ -93,6 +94,7 @@ def _xgroup(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     if action == "create" and notes.group(name):
         raise CommandError("BUSYGROUP Consumer Group name already exists")
     notes.put(StreamGroup(name, last_id, entries_read))
+    note_pop(keys, key, name, took=False)
     keys.note_event(f"xgroup-{action}", key)
     return OK
 
@@ -181,6 +183,7 @@ def _xreadgroup(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
         elif new := _deliver(keys, stream, group, wanted):
             found.append([key, new])
         _visit(keys, key, stream.notes, group.name, consumer, got=new and wanted.needs_ack)
+        note_pop(keys, key, group_name, took=new)
     return found or NO_LIST
 
 

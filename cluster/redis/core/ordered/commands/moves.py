@@ -8,6 +8,7 @@ from cluster.redis.core.commands.answers import OK, Answer, ErrorCause, Problem
 from cluster.redis.core.commands.cell import SYNTAX, CommandError
 from cluster.redis.core.commands.lists import NO_KEY
 from cluster.redis.core.commands.packed import Set
+from cluster.redis.core.ordered.commands.backlogs import note_pop
 from cluster.redis.core.ordered.commands.elements import RowList
 from cluster.redis.core.ordered.commands.keys import ON_ROWS, KeyRows
 
@@ -75,12 +76,13 @@ def _msetnx(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
 
 
 @ON_ROWS.executes("lmove")
-def lmove(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+def lmove(keys: KeyRows, arguments: Sequence[bytes], *, waits: bool = False) -> Answer:
     """LMOVE source destination LEFT | RIGHT LEFT | RIGHT."""
     from_left, to_left = (is_first_of(SIDES, word) for word in arguments[2:])
     source = keys.cell(arguments[0])
     source_list = source.collection(RowList)
     if not source_list:
+        note_pop(keys, source.key, took=False, waits=waits)
         return None
     target = source if arguments[1] == source.key else keys.cell(arguments[1])
     target_list = target.collection(RowList)
@@ -88,6 +90,7 @@ def lmove(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     target_list.push(moved, is_left=to_left)
     target.keep(target_list)
     source.keep(source_list)
+    note_pop(keys, source.key, took=True, waits=waits)
     return moved[0]
 
 
