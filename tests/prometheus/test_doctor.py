@@ -10,6 +10,7 @@ import pytest
 
 from cluster.core.log.entries import Position
 from cluster.core.log.reports import LogState
+from cluster.core.telemetry.incidents import Incident
 from cluster.management.diagnosis.checks import diagnose
 from cluster.redis.ordered.log_reports import log_body
 from tests.cli.commands.test_doctor import NO_RING, without_third
@@ -39,6 +40,13 @@ def with_log(state, metrics):
     return attrs.evolve(survey, databases=attrs.evolve(survey.statuses[0], body={"databases": []}))
 
 
+def with_incident(kind):
+    """Return the answers of a cluster in which n1 has seen an incident."""
+    failure = {"labels": {"reason": "contention"}, "value": 990}
+    survey = counted({"client_failure_timestamp_seconds": failure} if "lock" in kind else {})
+    return attrs.evolve(survey, incidents={"n1": [attrs.asdict(Incident(kind, "something"))]})
+
+
 SEEN = {
     "HyperCacheKeysUnavailable": seen_by("n1", partitions_without_quorum=341),
     "HyperCacheRequestsFail": counted(
@@ -53,6 +61,10 @@ SEEN = {
     "HyperCacheDiskBehind": counted({"journal_bytes": 1, "journal_behind_seconds": 40}),
     "HyperCacheDatabaseHalted": with_log(attrs.evolve(LOG, is_halted=True), {}),
     "HyperCacheRowsDiffer": with_log(LOG, {"ordered_difference_timestamp_seconds": DIFFERENCE}),
+    "HyperCacheQueueStalled": with_incident("stalled_queue"),
+    "HyperCacheQueueFlushed": with_incident("flushed_queue"),
+    "HyperCacheLockTimeouts": with_incident("lock_timeout"),
+    "HyperCacheLongScript": with_incident("long_script"),
     "HyperCacheNoRing": seen_by("n1", ring=NO_RING, ready=False, reason="no ring yet"),
     "HyperCacheCopiesStuck": seen_by("n1", warming=3, ready=False, reason="recovering 3 of 9"),
     "HyperCacheLinkDown": seen_by("n1", "alive alive unreachable"),

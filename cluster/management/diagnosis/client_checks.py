@@ -81,7 +81,10 @@ def _with_locks(situation: Situation, contention: Finding) -> Finding:
     if not (locks := incidents_of(situation, IncidentKind.LOCK_TIMEOUT)):
         return contention
     seen = f"{incidents_text(locks)}; {contention.seen}"
-    advice = "stop the holder if it hangs; if not, hold the lock for less time or raise the timeout"
+    advice = (
+        "stop the holder if it hangs; otherwise, unless these callers expect to find the lock "
+        "taken, hold it for less time or raise their timeout"
+    )
     return attrs.evolve(contention, headline="Callers time out on a lock", seen=seen, advice=advice)
 
 

@@ -147,6 +147,37 @@ groups:
           summary: An owner of an ordered database had different rows than the others
           runbook: docs/alerts/HyperCacheRowsDiffer.md
 
+      - alert: HyperCacheQueueStalled
+        # A new leader needs half a minute to find the queue again.
+        expr: sum by (job) (increase(hypercache_dist_incidents_total{kind="stalled_queue"}[2m])) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: A queue or consumer group has grown, and nobody takes from it
+          runbook: docs/alerts/HyperCacheQueueStalled.md
+
+      - alert: HyperCacheQueueFlushed
+        expr: sum by (job) (increase(hypercache_dist_incidents_total{kind="flushed_queue"}[30m])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: A flush has destroyed queues
+          runbook: docs/alerts/HyperCacheQueueFlushed.md
+
+      - alert: HyperCacheLockTimeouts
+        expr: sum by (job) (increase(hypercache_dist_incidents_total{kind="lock_timeout"}[5m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Callers keep timing out on a lock
+          runbook: docs/alerts/HyperCacheLockTimeouts.md
+
+      - alert: HyperCacheLongScript
+        expr: sum by (job) (increase(hypercache_dist_incidents_total{kind=~"long_.*"}[30m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A script or command has blocked an ordered database
+          runbook: docs/alerts/HyperCacheLongScript.md
+
       - alert: HyperCacheNoRing
         expr: hypercache_dist_ring_epoch == 0
         for: 5m
