@@ -263,6 +263,7 @@ class OnTrioDriver:
         self._is_started = False
         self.core: Final = self._driver.core
         self.rng: Final = self._driver.rng
+        self.signature: Final = self._driver.signature
         self.now: Final = self._driver.now
         self.statistics: Final = self._driver.statistics
 

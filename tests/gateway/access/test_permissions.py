@@ -133,7 +133,8 @@ async def test_every_topic_asks_who_it_is(who):
             if not who:
                 expected = Unauthorized
             elif not needed <= set(KINDS[who]) or (
-                who == "some" and topic in ("merkle", "key_counts", "large_writes", "backup_done")
+                who == "some"
+                and topic in ("merkle", "key_counts", "large_writes", "incidents", "backup_done")
             ):
                 expected = Forbidden
             assert refused is expected, topic

@@ -145,7 +145,7 @@ async def test_steady_traffic_needs_no_further_commits():
 
 @pytest.mark.slow
 @pytest.mark.parametrize("minutes", [6, pytest.param(60, marks=pytest.mark.nightly)])
-@virtual(limit_s=4000)
+@virtual(horizon_s=4000)
 async def test_a_healthy_application_has_no_incident(minutes):
     """Workers are fast or slow, and the second third of the time is quiet."""
     async with ordered(1) as (cluster, connect), cluster.client() as cache:
