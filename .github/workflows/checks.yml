@@ -30,6 +30,7 @@ jobs:
     env:
       PARTS: ${{ matrix.parts }}
       CHROMIUM: ${{ matrix.browser }} # set explicitly, so that browser tests cannot be skipped
+      HELM_IS_REQUIRED: 1
     steps:
       - uses: actions/checkout@v5
         with:
@@ -38,6 +39,7 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version-file: .python-version
+      - uses: azure/setup-helm@v4
       - run: /bin/bash .ci/run # on macOS, this is bash 3.2
 
   nightly:
@@ -49,6 +51,7 @@ jobs:
       matrix:
         part: [tests, released, pages, planted, swarm, table, explore, mutants, redis, suites, applications, newest]
     env: # each part has its own runner, so it can do more than the defaults
+      CONTAINER_ENGINE: docker
       SHARE: 100
       SCRIPT_SEEDS: 5
       SEARCH_PLANS: 10

@@ -2,7 +2,6 @@
 
 import json
 import os
-import re
 import shutil
 import subprocess
 import threading
@@ -13,13 +12,13 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.docs.test_deployment import DEPLOY, DOCKERFILE, ROOT
+from tests.containers.load import PATIENCE_S, Application
+from tests.docs.test_deployment import DEPLOY, ROOT
 from tests.redis.applications.application import wait_for
 from tests.redis.programs.run import process_group
 
-PATIENCE_S = 600
 COMPOSE = yaml.safe_load((DEPLOY / "compose.yaml").read_text())
-BASE_IMAGES = {*re.findall(r"(?m)^FROM (\S+)", DOCKERFILE), COMPOSE["services"]["redis"]["image"]}
+NODES = ("n1", "n2", "n3")
 
 
 def attempt(*command, **options):
@@ -38,14 +37,19 @@ def works(*command):
     return shutil.which(command[0]) and attempt(*command).returncode == 0
 
 
+def opted_in(variable, meaning):
+    """Return a variable, or skip the test: nothing at hand is touched unless the user names it."""
+    if not os.environ.get(variable):
+        pytest.skip(f"set {variable} to {meaning}")
+    return os.environ[variable]
+
+
+def last_checkout():
+    return Path(opted_in("LAST_CHECKOUT", "a folder with the files of the last release"))
+
+
 def find_engine():
-    """Return `CONTAINER_ENGINE` or the first engine that has the base images, or skip the test."""
-    engines = os.environ.get("CONTAINER_ENGINE", "docker podman").split()
-    images = sorted(BASE_IMAGES)
-    for engine in engines:
-        if works(engine, "image", "inspect", *images):
-            return engine
-    pytest.skip(f"needs {' or '.join(engines)}, with {' and '.join(images)} already pulled")
+    return opted_in("CONTAINER_ENGINE", "docker or podman, which then builds and runs containers")
 
 
 def find_compose():
@@ -63,10 +67,13 @@ class Project:
         self.name = f"hypercache-test-{uuid.uuid4().hex[:8]}"
         self._folder = folder
         self._compose = find_compose()
-        self._variables = dict(os.environ)
+        self.backups = folder / "backups"
+        self._variables = {**os.environ, "BACKUP_DIR": str(self.backups)}
+        self.services = yaml.safe_load(yaml.safe_dump(COMPOSE["services"]))
+        """A copy that tests edit, as a user edits the file."""
 
     def compose(self, *arguments):
-        files = ("--file", DEPLOY / "compose.yaml", "--file", self._folder / "override.yaml")
+        files = ("--project-directory", DEPLOY, "--file", self._write_file())
         command = (*self._compose, "--project-name", self.name, *files, *arguments)
         return run(*command, env=self._variables)
 
@@ -76,19 +83,18 @@ class Project:
     def inspect(self, service):
         return json.loads(run(self.engine, "container", "inspect", f"{self.name}-{service}-1"))[0]
 
-    def application(self, mode):
-        """Return the command that runs `application.py` in a container."""
-        return [
+    def application(self):
+        """Return the application, which runs in a container."""
+        python = [
             *(self.engine, "run", "--rm", "--interactive", "--no-healthcheck"),
-            *(f"--network={self.name}_default", f"--volume={self.name}_auth:/etc/auth:ro"),
-            *("--entrypoint=python", self.name),
-            *("-c", Path(__file__).with_name("application.py").read_text(), mode),
+            *(f"--network={self.name}_default", "--entrypoint=python", self.name),
         ]
+        token = self.compose("exec", "-T", "n1", "cat", "/etc/auth/app.token").strip()
+        return Application(python, "n1:7946,n2:7946,n3:7946", "redis:6379", token)
 
     @contextmanager
     def built(self):
         """Build the image. Afterwards, print the logs and remove everything."""
-        self._write_override()
         build = (self.engine, "build", "--file", DEPLOY / "Dockerfile", "--tag", self.name, ROOT)
         with ExitStack() as stack:
             run(*build, env={**os.environ, "BUILDAH_FORMAT": "docker"})
@@ -99,16 +105,16 @@ class Project:
             stack.callback(lambda: print(self.compose("logs", "--tail", "30")))  # noqa: T201
             yield self
 
-    def _write_override(self):
-        lines = ["services:"]
-        for name, service in COMPOSE["services"].items():
-            lines += [
-                f"  {name}:",
-                f"    image: {service['image'].replace('hypercache', self.name)}",
-            ]
+    def _write_file(self):
+        services = json.loads(json.dumps(self.services))
+        for service in services.values():
+            service["image"] = service["image"].replace("hypercache", self.name)
             if "CONTAINERS_WITHOUT_CGROUPS" in os.environ:
-                lines.append("    mem_limit: !reset null")
-        (self._folder / "override.yaml").write_text("\n".join(lines))
+                service.pop("mem_limit", None)
+        volumes = COMPOSE["volumes"] | {name: None for name in services if name.startswith("n")}
+        file = self._folder / "compose.json"
+        file.write_text(json.dumps({"services": services, "volumes": volumes}))
+        return file
 
     @contextmanager
     def _podman_service(self):
@@ -120,7 +126,7 @@ class Project:
 
         def trigger_health_checks():
             while not is_over.wait(3):
-                for name in COMPOSE["services"]["redis"]["depends_on"]:
+                for name in NODES:
                     # podman records the result, and Compose waits for it.
                     attempt("podman", "healthcheck", "run", f"{self.name}-{name}-1")
 

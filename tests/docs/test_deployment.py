@@ -120,7 +120,7 @@ def check_for_applications(config, limit_mib):
 def test_the_services_of_compose_are_one_cluster_with_a_volume_each():
     compose = yaml.safe_load((DEPLOY / "compose.yaml").read_text())
     configs = {}
-    for name in compose["services"]["redis"]["depends_on"]:
+    for name in ("n1", "n2", "n3"):
         service = compose["services"][name]
         given = {option: str(value) for option, value in service["environment"].items()}
         config = configs[name] = load([], IMAGE | given)
@@ -137,7 +137,15 @@ def test_the_services_of_compose_are_one_cluster_with_a_volume_each():
     assert "FOLLOW_DNS" in compose["services"]["redis"]["environment"]
     assert sum("build" in service for service in compose["services"].values()) == 1
     assert set(compose["volumes"]) == {*configs, "auth"}
-    assert set(compose["services"]) == {*configs, "identities", "redis"}
+    assert set(compose["services"]) == {
+        *configs,
+        "identities",
+        "redis",
+        "backup",
+        "backup-directory",
+    }
+    assert "depends_on" not in compose["services"]["redis"], "two nodes are enough"
+    assert all(each["logging"]["options"]["max-size"] for each in compose["services"].values())
     assert {config.founding.founders for config in configs.values()} == {len(configs)}
     assert {len(config.seeds) for config in configs.values()} == {len(configs)}
 
@@ -147,12 +155,12 @@ def pod_of(folder, **fields):
 
     They are set as by Kubernetes: each may use those above it, or one of the pod's `fields`.
     """
+    return pod_in(yaml.safe_load_all((DEPLOY / folder).read_text()), **fields)
+
+
+def pod_in(objects, **fields):
     given = {}
-    [stateful_set] = [
-        each
-        for each in yaml.safe_load_all((DEPLOY / folder).read_text())
-        if each["kind"] == "StatefulSet"
-    ]
+    [stateful_set] = [each for each in objects if each["kind"] == "StatefulSet"]
     [container] = stateful_set["spec"]["template"]["spec"]["containers"]
     for each in container["env"]:
         if "value" in each:
@@ -176,6 +184,10 @@ def started_with(given):
         with pytest.raises(SystemExit):
             script["main"]()
         return load([], os.environ)
+
+
+def limit_mib_of(container):
+    return int(container["resources"]["limits"]["memory"].removesuffix("Mi"))
 
 
 FIELDS = {
@@ -216,32 +228,28 @@ def test_a_pod_of_kubernetes_is_a_node_that_finds_the_others(pod_ip, address):
 
 @pytest.mark.slow
 def test_the_service_for_redis_leads_to_the_ordered_port_of_ready_pods():
-    spec, base, plain = pod_of("kubernetes/hypercache.yaml", **FIELDS)
-    _, container, given = pod_of("kubernetes-redis/patch.yaml", **FIELDS)
+    spec, container, given = pod_of("kubernetes-redis/patch.yaml", **FIELDS)
     service = yaml.safe_load((DEPLOY / "kubernetes-redis/service.yaml").read_text())
     link = service["metadata"]["name"].upper().replace("-", "_") + "_SERVICE_HOST"
-    config = started_with(plain | given | {link: "10.96.0.7"})
-    check_for_applications(config, int(base["resources"]["limits"]["memory"].removesuffix("Mi")))
+    config = started_with(given | {link: "10.96.0.7"})
+    check_for_applications(config, limit_mib_of(container))
     assert service["spec"].keys() == {"selector", "ports"}
     assert service["spec"]["selector"] == spec["selector"]["matchLabels"]
     [port] = service["spec"]["ports"]
     opened = {"name": port["targetPort"], "containerPort": port_of(config.resp_ordered)}
-    assert container["ports"] == [opened]
+    assert opened in container["ports"]
 
 
 @pytest.mark.slow
 def test_secure_pods_know_each_other_by_names_of_their_certificate():
     """The service name stands for several addresses, and is not in the certificate."""
-    _, base, plain = pod_of("kubernetes/hypercache.yaml", **FIELDS)
     _, container, given = pod_of("kubernetes-secure/patch.yaml", **FIELDS)
-    _, redis_container, identities = pod_of("kubernetes-redis/patch.yaml", **FIELDS)
-    config = started_with(plain | identities | given)
-    assert "resources" not in container | redis_container, "the limit of the base holds"
-    check_for_applications(config, int(base["resources"]["limits"]["memory"].removesuffix("Mi")))
+    config = started_with(given)
+    check_for_applications(config, limit_mib_of(container))
     names = [f"hypercache-{number}.hypercache.shop.svc:7946" for number in range(3)]
     assert config.advertise == given["HYPERCACHE_TARGET"] == names[1]
     assert list(config.seeds) == names
-    mounts = {each["mountPath"] for each in container["volumeMounts"] + base["volumeMounts"]}
+    mounts = {each["mountPath"] for each in container["volumeMounts"]}
     files = (config.tls_cert, config.tls_key, config.tls_ca, config.auth_file)
     assert {str(Path(each).parent) for each in files} <= mounts
 
@@ -259,60 +267,116 @@ def pod_script(monkeypatch):
     return change
 
 
+@pytest.mark.slow
+def test_no_two_instances_have_the_same_cluster_name():
+    given = pod_of("kubernetes/hypercache.yaml", **FIELDS)[2]
+    names = [
+        started_with(given | {"HYPERCACHE_NODE_ID": pod, "POD_NAMESPACE": namespace}).cluster_name
+        for namespace in ("shop", "s" * 63)
+        for pod in ("hypercache-0", "jobs-hypercache-0", "mail-hypercache-0")
+    ]
+    assert names[:2] == ["shop", "shop.jobs-hypercache"], "data directories contain these"
+    assert len(set(names)) == len(names)
+
+
+FAKE_COMMAND = """#!/bin/sh
+if [ "$1" = ring ]; then
+  test -e left && echo '{"change": null, "nodes": []}' && exit
+  echo '{"change": null, "nodes": [{"id": "hypercache-3"}]}' && exit
+fi
+echo "$@" >>commands
+test -e hangs && exec sleep 60
+test -e "refuses-$1" && echo not allowed >&2 && exit 4
+test "$1" != plan || touch left
+"""
+
+
+@pytest.fixture
+def hook(pod_script, monkeypatch, tmp_path):
+    """Runs the hook of a pod with a fake command, and returns the commands that it ran."""
+
+    def run(pod, grace_s=3600, **changes):
+        monkeypatch.setenv("HYPERCACHE_NODE_ID", pod)
+        monkeypatch.setenv("POD_GRACE_SECONDS", str(grace_s))
+        pod_script(LOOK_AGAIN_S=0.01, **changes)["main"]()
+        return (tmp_path / "commands").read_text().splitlines()
+
+    (tmp_path / "hypercache").write_text(FAKE_COMMAND)
+    (tmp_path / "hypercache").chmod(0o755)
+    (tmp_path / "commands").touch()
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
+    monkeypatch.setattr(sys, "argv", ["pod.py", "stop"])
+    return run
+
+
+LEAVE = "plan leave hypercache-3 --commit --wait"
+DRAIN = "drain hypercache-3 --timeout 1m"
+
+
 @pytest.mark.parametrize(
     ("pod", "replicas", "commands"),
     [
-        ("hypercache-2", 3, ["drain hypercache-2 --timeout 10m"]),
-        ("hypercache-2", None, ["drain hypercache-2 --timeout 10m"]),
-        (
-            "hypercache-3",
-            3,
-            ["plan leave hypercache-3 --commit --wait", "drain hypercache-3 --timeout 10m"],
-        ),
-        ("hypercache-0", 0, ["drain hypercache-0 --force"]),
+        ("hypercache-3", 4, [DRAIN]),
+        ("hypercache-2", None, ["drain hypercache-2 --timeout 1m"]),
+        ("hypercache-3", 3, [LEAVE, DRAIN]),
+        ("hypercache-0", 0, []),
     ],
 )
-def test_a_pod_leaves_the_ring_only_if_it_does_not_come_back(
-    pod, replicas, commands, pod_script, monkeypatch, capsys
-):
-    """`replicas` is the size of the StatefulSet. None: it is unknown, and the pod prints advice."""
-    ran = []
-    script = pod_script(
-        find_replicas={"hypercache": replicas}.get,
-        run=lambda command, *_: ran.append(" ".join(command)) or True,
-    )
-    monkeypatch.setattr(sys, "argv", ["pod.py", "stop"])
-    monkeypatch.setenv("HYPERCACHE_NODE_ID", pod)
-    script["main"]()
-    assert ran == commands
-    advice = capsys.readouterr().err.partition("run: hypercache ")[2]
-    assert bool(advice) == (replicas is None)
-    if advice:
-        parse_line(advice.split())
+def test_a_pod_leaves_the_ring_only_if_it_does_not_come_back(pod, replicas, commands, hook):
+    """`replicas` is the size of the StatefulSet. None: it is unknown."""
+    assert hook(pod, find_replicas={"hypercache": replicas}.get) == commands
     for each in commands:
         parse_line(each.split())
 
 
-def test_a_pod_that_waits_for_the_others_stops_once_they_go_too(
-    pod_script, monkeypatch, tmp_path, capfd
-):
-    command, waits = tmp_path / "hypercache", tmp_path / "waits"
-    command.write_text(
-        f'#!/bin/sh\necho "$@"\n[ "$3" = --force ] || {{ >{waits}; exec sleep 60; }}\n'
+@pytest.mark.parametrize(
+    ("refused", "commands"), [("plan", [LEAVE, LEAVE, DRAIN]), ("drain", [LEAVE, DRAIN, DRAIN])]
+)
+def test_a_failed_step_is_reported_and_repeated(refused, commands, hook):
+    def call_api(_path, event):
+        events.append(event)
+        Path(f"refuses-{refused}").unlink()
+
+    events = []
+    Path(f"refuses-{refused}").touch()
+    assert hook("hypercache-3", find_replicas=lambda _: 3, call_api=call_api) == commands
+    [event] = events
+    assert (event["type"], event["involvedObject"]["name"]) == ("Warning", "hypercache-3")
+    assert event["message"].endswith("has failed: not allowed")
+
+
+def test_a_pod_that_may_not_come_back_waits_for_the_api(hook):
+    answers = iter([None, None])
+    changes = {"find_replicas": lambda _: next(answers, 3), "report": lambda *_: None}
+    assert hook("hypercache-3", **changes) == [LEAVE, DRAIN]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("trouble", ["refuses-plan", "hangs"])
+def test_the_hook_fails_before_the_grace_period_ends(trouble, hook):
+    Path(trouble).touch()
+    changes = {"find_replicas": lambda _: 3, "report": lambda *_: None, "SHUTDOWN_S": 0.8}
+    with pytest.raises(SystemExit, match="without a handover") as ended:
+        hook("hypercache-3", grace_s=1, **changes)
+    assert DRAIN not in Path("commands").read_text()
+    parse_line(str(ended.value).partition("run: hypercache ")[2].split())
+
+
+def test_a_pod_that_waits_for_the_others_stops_once_they_go_too(hook):
+    Path("hangs").touch()
+    commands = hook(
+        "hypercache-3", find_replicas=lambda _: 0 if Path("commands").read_text() else 3
     )
-    command.chmod(0o755)
-    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
-    monkeypatch.setattr(sys, "argv", ["pod.py", "stop"])
-    monkeypatch.setenv("HYPERCACHE_NODE_ID", "hypercache-4")
-    script = pod_script(
-        find_replicas=lambda _: 0 if waits.exists() else 3,
-        LOOK_AGAIN_S=0.01,
-    )
-    script["main"]()
-    assert capfd.readouterr().out.splitlines() == [
-        "plan leave hypercache-4 --commit --wait",
-        "drain hypercache-4 --force",
-    ]
+    assert commands == [LEAVE]
+
+
+def test_no_pod_is_wanted_in_a_namespace_that_is_being_deleted(pod_script):
+    def call_api(path):
+        deleted = {} if "statefulsets" in path else {"deletionTimestamp": "now"}
+        return {"metadata": deleted, "spec": {"replicas": 3}}
+
+    assert pod_script(call_api=call_api)["find_replicas"]("hypercache") == 0
 
 
 @pytest.mark.parametrize(
@@ -390,8 +454,14 @@ def test_the_nodes_of_a_machine_share_a_zone_and_nothing_else():
     assert len(set(own)) == len(own)
 
 
-def test_kubernetes_gives_a_node_the_time_that_its_commands_take():
-    spec, _, _ = pod_of("kubernetes/hypercache.yaml", **FIELDS)
-    [drain_time] = re.findall(r'"--timeout", "(\w+)"', (DEPLOY / "kubernetes/pod.py").read_text())
+def test_kubernetes_gives_a_node_the_time_that_its_commands_take(pod_script):
+    spec, _, given = pod_of("kubernetes/hypercache.yaml", **FIELDS)
     grace_s = spec["template"]["spec"]["terminationGracePeriodSeconds"]
-    assert grace_s > duration_s(drain_time) + LONGEST_STOP_S
+    assert int(given["POD_GRACE_SECONDS"]) == grace_s
+    assert pod_script()["SHUTDOWN_S"] > LONGEST_STOP_S
+
+
+def test_all_units_are_confined_alike():
+    units = [each.read_text() for each in DEPLOY.glob("systemd/*.service")]
+    [settings] = {each[each.index("UMask=") :].partition("\n[")[0] for each in units}
+    assert "ProtectSystem=strict" in settings

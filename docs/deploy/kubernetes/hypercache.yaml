@@ -1,3 +1,104 @@
+# Rendered from docs/deploy/helm (b108cf164f21) by docs/deploy/render.py
+apiVersion: batch/v1
+kind: CronJob
+metadata: {name: hypercache-backup}
+spec:
+  schedule: "15 3 * * *"
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    spec:
+      backoffLimit: 3
+      activeDeadlineSeconds: 43200  # a stuck job would block all later ones
+      template:
+        metadata: {labels: {app: hypercache-backup, hypercache-client: "true"}}
+        spec:
+          enableServiceLinks: false
+          # The default policy would make private files readable by the group at each mount
+          securityContext: {runAsNonRoot: true, fsGroup: 10001, fsGroupChangePolicy: OnRootMismatch, seccompProfile: {type: RuntimeDefault}}
+          restartPolicy: Never
+          automountServiceAccountToken: false
+          containers:
+            - name: backup
+              image: registry.example/hypercache:0.12.0.dev0
+              securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
+              command: ["hypercache","export","/backups/$(SERVICE).hc","--keep","7"]
+              env:
+                - {name: SERVICE, value: hypercache}
+                - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
+                - {name: HYPERCACHE_TARGET, value: "$(SERVICE).$(POD_NAMESPACE).svc:7946"}
+                - {name: HYPERCACHE_TOKEN_FILE, value: /etc/auth/ops.token}
+                - {name: HYPERCACHE_TIMEOUT, value: 10s}
+              # A key is held in memory whole, and may be as large as a node's records
+              resources: {requests: {cpu: 100m, memory: 128Mi}, limits: {memory: 1536Mi}}
+              volumeMounts:
+                - {name: auth, mountPath: /etc/auth}
+                - {name: backups, mountPath: /backups}
+          volumes:
+            - name: auth
+              secret: {secretName: hypercache-auth, defaultMode: 0440, items: [{key: ops.token, path: ops.token}]}
+            - {name: backups, persistentVolumeClaim: {claimName: hypercache-backups}}
+---
+# Never scheduled. To restore: kubectl create job restore --from=cronjob/hypercache-restore
+apiVersion: batch/v1
+kind: CronJob
+metadata: {name: hypercache-restore}
+spec:
+  schedule: "0 0 31 2 *"
+  suspend: true
+  jobTemplate:
+    spec:
+      backoffLimit: 0
+      template:
+        metadata: {labels: {app: hypercache-restore, hypercache-client: "true"}}
+        spec:
+          enableServiceLinks: false
+          # The default policy would make private files readable by the group at each mount
+          securityContext: {runAsNonRoot: true, fsGroup: 10001, fsGroupChangePolicy: OnRootMismatch, seccompProfile: {type: RuntimeDefault}}
+          restartPolicy: Never
+          automountServiceAccountToken: false
+          containers:
+            - name: restore
+              image: registry.example/hypercache:0.12.0.dev0
+              securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
+              command: ["hypercache","import","/backups/$(SERVICE).hc","--skip-existing"]
+              env:
+                - {name: SERVICE, value: hypercache}
+                - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
+                - {name: HYPERCACHE_TARGET, value: "$(SERVICE).$(POD_NAMESPACE).svc:7946"}
+                - {name: HYPERCACHE_TOKEN_FILE, value: /etc/auth/ops.token}
+                - {name: HYPERCACHE_TIMEOUT, value: 10s}
+              # A key is held in memory whole, and may be as large as a node's records
+              resources: {requests: {cpu: 100m, memory: 128Mi}, limits: {memory: 1536Mi}}
+              volumeMounts:
+                - {name: auth, mountPath: /etc/auth}
+                - {name: backups, mountPath: /backups}
+          volumes:
+            - name: auth
+              secret: {secretName: hypercache-auth, defaultMode: 0440, items: [{key: ops.token, path: ops.token}]}
+            - {name: backups, persistentVolumeClaim: {claimName: hypercache-backups}}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata: {name: hypercache}
+spec:
+  maxUnavailable: 1
+  selector: {matchLabels: {app: hypercache}}
+---
+# pod.py finds out how many pods are wanted, and reports failed handovers
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: {name: hypercache}
+rules:
+  - {apiGroups: [apps], resources: [statefulsets], resourceNames: [hypercache], verbs: [get]}
+  - {apiGroups: [""], resources: [namespaces], verbs: [get]}  # in a Role, only its own
+  - {apiGroups: [""], resources: [events], verbs: [create]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {name: hypercache}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: hypercache}
+subjects: [{kind: ServiceAccount, name: hypercache}]
+---
 apiVersion: v1
 kind: Service
 metadata: {name: hypercache}
@@ -7,12 +108,9 @@ spec:
   selector: {app: hypercache}
   ports: [{name: cache, port: 7946}, {name: http, port: 8946}]
 ---
-apiVersion: policy/v1
-kind: PodDisruptionBudget
+apiVersion: v1
+kind: ServiceAccount
 metadata: {name: hypercache}
-spec:
-  maxUnavailable: 1
-  selector: {matchLabels: {app: hypercache}}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -25,9 +123,11 @@ spec:
   template:
     metadata: {labels: {app: hypercache}}
     spec:
+      enableServiceLinks: false
+      # The default policy would make private files readable by the group at each mount
+      securityContext: {runAsNonRoot: true, fsGroup: 10001, fsGroupChangePolicy: OnRootMismatch, seccompProfile: {type: RuntimeDefault}}
       serviceAccountName: hypercache
       terminationGracePeriodSeconds: 3600  # a node that leaves hands its keys over first
-      securityContext: {runAsNonRoot: true, fsGroup: 10001, seccompProfile: {type: RuntimeDefault}}
       topologySpreadConstraints:  # nodes that fail together should be few
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
@@ -41,33 +141,40 @@ spec:
           labelSelector: {matchLabels: {app: hypercache}}
       containers:
         - name: node
-          image: registry.example/hypercache  # made from docs/deploy/Dockerfile
-          command: [python, /etc/pod/pod.py, start]
+          image: registry.example/hypercache:0.12.0.dev0
+          securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
+          command: [python, /etc/pod/pod.py, supervise]
           env:
-            - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}  # pod.py advertises it
+            - {name: SERVICE, value: hypercache}
+            - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+            - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
+            - {name: POD_UID, valueFrom: {fieldRef: {fieldPath: metadata.uid}}}
+            - {name: POD_GRACE_SECONDS, value: "3600"}
             - {name: HYPERCACHE_NODE_ID, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
-            # Addresses of pods are used again, maybe by another cluster: nodes refuse each other then
-            - {name: HYPERCACHE_CLUSTER_NAME, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
             # Empty before Kubernetes 1.35, which is the same as no zone
             - {name: HYPERCACHE_ZONE, valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}}
             - {name: HYPERCACHE_BIND, value: "[::]:7946"}  # every interface, for IPv4 and IPv6
             - {name: HYPERCACHE_HTTP, value: "[::]:8946"}
-            - {name: HYPERCACHE_SEED, value: "hypercache:7946"}
             - {name: HYPERCACHE_BOOTSTRAP_EXPECT, value: "3"}  # only if the API does not say how many replicas there are
             - {name: HYPERCACHE_JOIN, value: "1"}
             - {name: HYPERCACHE_MEMORY_MAX, value: "1GiB"}
-            - {name: HYPERCACHE_VALUE_MAX, value: "16MiB"}
-            - {name: HYPERCACHE_DATA_DIR, value: /var/lib/hypercache}
             - {name: HYPERCACHE_AUTH_FILE, value: /etc/auth/auth.toml}
-            - {name: HYPERCACHE_TOKEN, valueFrom: {secretKeyRef: {name: hypercache-auth, key: ops.token}}}  # for preStop
-          # At least one and a half times HYPERCACHE_MEMORY_MAX, and 500 MiB
+            - {name: HYPERCACHE_TOKEN_FILE, value: /etc/auth/ops.token}  # for commands in the pod
+            - {name: HYPERCACHE_DATA_DIR, value: /var/lib/hypercache}
+            - {name: HYPERCACHE_SEED, value: "$(SERVICE):7946"}
+            - {name: HYPERCACHE_BACKUP_MAX_AGE, value: "26h"}
+            - {name: HYPERCACHE_VALUE_MAX, value: "16MiB"}
           resources: {requests: {cpu: "1", memory: 2048Mi}, limits: {memory: 2048Mi}}
-          securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
           # No liveness probe: a node that fails exits by itself, and one that waits or recovers has to stay
-          readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 2, timeoutSeconds: 3}
-          lifecycle:  # Kubernetes drops the output of a hook, so it goes to the log of the node
-            preStop: {exec: {command: [sh, -c, "python /etc/pod/pod.py stop 2>&1 | tee -a /proc/1/fd/2"]}}
-          ports: [{name: cache, containerPort: 7946}, {name: http, containerPort: 8946}]
+          readinessProbe:
+            httpGet: {path: /readyz, port: http}
+            periodSeconds: 2
+            timeoutSeconds: 3
+          lifecycle:  # Kubernetes drops the output of a hook that succeeds, so it goes to the log of the node
+            preStop: {exec: {command: [sh, -c, "exec python /etc/pod/pod.py stop >>/proc/1/fd/2 2>&1"]}}
+          ports:
+            - {name: cache, containerPort: 7946}
+            - {name: http, containerPort: 8946}
           volumeMounts:
             - {name: pod, mountPath: /etc/pod}
             - {name: auth, mountPath: /etc/auth}
@@ -77,21 +184,6 @@ spec:
         - {name: auth, secret: {secretName: hypercache-auth, defaultMode: 0440}}
   volumeClaimTemplates:  # they stay when pods or the StatefulSet are deleted
     - metadata: {name: data}
-      # With ordered databases on over 3 pods, add space for history: docs/operating/disk.md
-      spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 5Gi}}}
----
-# pod.py reads the number of replicas
-apiVersion: v1
-kind: ServiceAccount
-metadata: {name: hypercache}
----
-apiVersion: rbac.authorization.k8s.io/v1
-kind: Role
-metadata: {name: hypercache}
-rules: [{apiGroups: [apps], resources: [statefulsets], resourceNames: [hypercache], verbs: [get]}]
----
-apiVersion: rbac.authorization.k8s.io/v1
-kind: RoleBinding
-metadata: {name: hypercache}
-roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: hypercache}
-subjects: [{kind: ServiceAccount, name: hypercache}]
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources: {requests: {storage: 5Gi}}
