@@ -218,6 +218,10 @@ class Cell(Recipient):
         sent_at = min(self.mailbox.oldest_sent_at(), in_hand[4] if in_hand else math.inf)
         return max(0.0, self.trace.clock() - sent_at)
 
+    def may_be_delayed(self) -> bool:
+        """Whether the actor is or has been stalled. This costs much less than `introspect`."""
+        return bool(self.delays_at) or self.blocked_at < math.inf or self.frozen_at < math.inf
+
     def stalled_s(self) -> float | None:
         """See `ActorTree.stalled_s`."""
         since = max(min(self.blocked_at, self.frozen_at), self.answered_at)

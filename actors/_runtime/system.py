@@ -266,11 +266,7 @@ class ActorSystem:
 
     def delayed_actors(self) -> list[ActorTree]:
         """Return snapshots of the actors that are or have been stalled, without their children."""
-        return [
-            cell.introspect(children=False)
-            for cell in self._cells.values()
-            if cell.delays_at or cell.blocked_at < math.inf or cell.frozen_at < math.inf
-        ]
+        return [x.introspect(children=False) for x in self._cells.values() if x.may_be_delayed()]
 
     def introspect(self) -> Tree:
         """Return a snapshot of the supervision tree."""

@@ -12,10 +12,12 @@ import contextlib
 import math
 import time
 from collections.abc import Callable, Iterator
-from pathlib import Path, PurePosixPath
+from itertools import accumulate
+from pathlib import Path
 from typing import Final
 
 from cluster.core.telemetry.metrics import Registry
+from cluster.process.kernel_files import text_of
 
 CPU_SECONDS: Final = "hypercache_dist_cpu_seconds_total"
 BUSY_SECONDS: Final = "hypercache_dist_busy_seconds_total"
@@ -63,7 +65,7 @@ class BusyTime:
 def core_wait_s(root: Path = ROOT) -> float | None:
     """How long the main thread has waited for a core; None without Linux or a free descriptor."""
     try:
-        waited_ns = (root / "proc/self/schedstat").read_text().split()[1]
+        waited_ns = text_of(root, "proc/self/schedstat").split()[1]
     except OSError:
         return None
     return int(waited_ns) / 1e9
@@ -77,24 +79,23 @@ def quota_cores(root: Path = ROOT) -> float:
     cores = math.inf
     for files in _quota_files(root):
         with contextlib.suppress(OSError):  # this group has no quota
-            quota_us, period_us = " ".join(each.read_text() for each in files).split()
+            quota_us, period_us = " ".join(text_of(root, each) for each in files).split()
             if quota_us not in {"max", "-1"}:
                 cores = min(cores, int(quota_us) / int(period_us))
     return cores
 
 
-def _quota_files(root: Path) -> Iterator[list[Path]]:
+def _quota_files(root: Path) -> Iterator[list[str]]:
     """Yield the files with quota and period, for each group of this process and those above it."""
     try:
-        memberships = (root / "proc/self/cgroup").read_text(errors="replace").splitlines()
+        memberships = text_of(root, "proc/self/cgroup").splitlines()
     except OSError:
         return
     for line in memberships:
         _, controllers, path = line.split(":", 2)
-        own = PurePosixPath(path.lstrip("/"))
-        for group in (own, *own.parents):
+        for group in accumulate(path.rstrip("/").split("/"), "{}/{}".format):
             if not controllers:
-                yield [root / "sys/fs/cgroup" / group / "cpu.max"]
+                yield [f"sys/fs/cgroup{group}/cpu.max"]
             elif "cpu" in controllers.split(","):
-                directory = root / "sys/fs/cgroup/cpu" / group
-                yield [directory / "cpu.cfs_quota_us", directory / "cpu.cfs_period_us"]
+                directory = f"sys/fs/cgroup/cpu{group}"
+                yield [f"{directory}/cpu.cfs_quota_us", f"{directory}/cpu.cfs_period_us"]

@@ -10,10 +10,11 @@ import contextlib
 import ctypes
 import errno
 import os
+import re
 import sys
 import time
 from collections.abc import Callable, Iterator
-from functools import partial
+from functools import lru_cache, partial
 from itertools import product
 from pathlib import Path, PurePosixPath
 from typing import Final
@@ -23,6 +24,7 @@ import trio
 
 from cluster.core.storage.memory.sizing import MachineMemory, Spare, reserve_of
 from cluster.core.telemetry.metrics import Registry
+from cluster.process.kernel_files import text_of
 from cluster.unix import IS_UNIX
 
 if IS_UNIX:
@@ -57,7 +59,7 @@ _DATA: Final = 5
 
 _TEMPORARY_ERRORS: Final = frozenset((errno.EMFILE, errno.ENFILE, errno.ENOMEM))
 """Errors that say nothing about the file that was to be read."""
-_INHERITED: Final = "hierarchical_memory_limit"
+_INHERITED: Final = re.compile(r"^hierarchical_memory_limit (.*)", re.MULTILINE)
 """The line of `memory.stat` in version 1 with the smallest limit of a group and all above it."""
 
 _TASK_INFO: Final = 4
@@ -218,35 +220,32 @@ def add_memory_metrics(registry: Registry, container_bytes: Callable[[], int]) -
 
 
 def _own_bytes(root: Path, column: int) -> int:
-    return int((root / "proc/self/statm").read_text().split()[column]) * resource.getpagesize()
+    return int(text_of(root, "proc/self/statm").split()[column]) * resource.getpagesize()
 
 
-def _numbers_in(path: Path) -> dict[str, int]:
-    """Read a file whose lines begin with a name and a number."""
-    rows = map(str.split, path.read_text().splitlines())
-    return {name.removesuffix(":"): int(number) for name, number, *_ in rows}
+def _sum_in(text: str, *names: str) -> int:
+    """Add up the numbers that follow these names. Raises `ValueError` if a name is missing."""
+    words = text.split()
+    return sum(int(words[words.index(name) + 1]) for name in names)
 
 
 def _machine_used_bytes(root: Path, machine_bytes: int) -> int:
     """The memory that no process can get, even by swapping; without Linux, that of this one."""
     try:
-        sizes_kb = _numbers_in(root / "proc/meminfo")
-        free_bytes = (sizes_kb["MemAvailable"] + sizes_kb["SwapFree"]) * 1024
-    except OSError, KeyError, ValueError:
+        free_bytes = _sum_in(text_of(root, "proc/meminfo"), "MemAvailable:", "SwapFree:") * 1024
+    except OSError, IndexError, ValueError:
         return resident_bytes(root)
     return max(machine_bytes - free_bytes, 0)
 
 
 def _resource_limits(root: Path) -> Iterator[SystemLimit]:
     """Yield the limits of `ulimit`. Only Linux applies them to all memory, and tells their use."""
-    if not (root / "proc/self/statm").exists():
-        return
     for name, kind, column in (
         ("the limit of ulimit -d", resource.RLIMIT_DATA, _DATA),
         ("the limit of ulimit -v", resource.RLIMIT_AS, _SIZE),
     ):
         soft, _ = resource.getrlimit(kind)
-        if soft != resource.RLIM_INFINITY:
+        if soft != resource.RLIM_INFINITY and (root / "proc/self/statm").exists():
             yield SystemLimit(name, soft, partial(_limited_bytes, root, column))
 
 
@@ -257,14 +256,14 @@ def _limited_bytes(root: Path, column: int) -> int:
         return resident_bytes(root)
 
 
-def _lines_in(path: Path) -> list[str]:
+def _text_if_any(directory: Path, name: str) -> str:
     """Read a file that a system may lack, or hide. Raises `OSError` if no file can be read now."""
     try:
-        return path.read_text(errors="replace").splitlines()
+        return text_of(directory, name)
     except OSError as error:
         if error.errno in _TEMPORARY_ERRORS:
             raise
-        return []
+        return ""
 
 
 def _group_limits(root: Path) -> Iterator[SystemLimit]:
@@ -273,30 +272,30 @@ def _group_limits(root: Path) -> Iterator[SystemLimit]:
     A container sees no group above its own. Version 1 names their limit all the same, but does not
     tell what the other containers use of it.
     """
-    for directories, files in _groups(root):
+    memberships = _text_if_any(root, "proc/self/cgroup")
+    for directories, files in _groups(root, memberships, _text_if_any(root, "proc/self/mountinfo")):
         for directory, (file, limit_name) in product(directories, files.limits):
-            texts = _lines_in(directory / file)  # none or "max" if it has no limit
-            if files is _VERSION_1 and directory == directories[-1]:
-                rows = (line.partition(" ") for line in _lines_in(directory / "memory.stat"))
-                texts += [number for name, _, number in rows if name == _INHERITED]
+            texts = _text_if_any(directory, file).split()  # none or "max" if it has no limit
+            if files is _VERSION_1 and directory is directories[-1]:
+                texts += _INHERITED.findall(_text_if_any(directory, "memory.stat"))
             if sizes := [int(text) for text in texts if text.isdecimal()]:
                 used = partial(_group_used_bytes, root, directory, files)
                 yield SystemLimit(limit_name, min(sizes), used)
 
 
-def _groups(root: Path) -> Iterator[tuple[list[Path], _GroupFiles]]:
-    """Yield the directories of the memory cgroups that this process sees, down to its own."""
-    memberships = _lines_in(root / "proc/self/cgroup")
-    mounts = _lines_in(root / "proc/self/mountinfo")
+@lru_cache(maxsize=1)
+def _groups(root: Path, memberships: str, mounts: str) -> list[tuple[list[Path], _GroupFiles]]:
+    """Return the directories of the memory cgroups that this process sees, down to its own."""
+    found = []
     own_groups: dict[_GroupFiles, PurePosixPath] = {}
-    for line in memberships:
+    for line in memberships.splitlines():
         _, _, membership = line.partition(":")
         controllers, _, path = membership.partition(":")
         if not controllers:
             own_groups[_VERSION_2] = PurePosixPath(path)
         elif "memory" in controllers.split(","):
             own_groups[_VERSION_1] = PurePosixPath(path)
-    for line in mounts:
+    for line in mounts.splitlines():
         mount, _, file_system = line.partition(" - ")
         files = _files_of(file_system)
         if files is None or files not in own_groups:
@@ -305,7 +304,8 @@ def _groups(root: Path) -> Iterator[tuple[list[Path], _GroupFiles]]:
         top = root / mount_point.lstrip("/")
         is_below = own_groups[files].is_relative_to(mounted_group)
         below = own_groups[files].relative_to(mounted_group).parts if is_below else ()
-        yield [top.joinpath(*below[:depth]) for depth in range(len(below) + 1)], files
+        found.append(([top.joinpath(*below[:depth]) for depth in range(len(below) + 1)], files))
+    return found
 
 
 def _files_of(mounted: str) -> _GroupFiles | None:
@@ -321,8 +321,7 @@ def _files_of(mounted: str) -> _GroupFiles | None:
 def _group_used_bytes(root: Path, directory: Path, files: _GroupFiles) -> int:
     """The memory of all processes of a group; that of this one if the kernel does not tell."""
     try:
-        usage_bytes = int((directory / files.usage).read_text())
-        sizes = _numbers_in(directory / "memory.stat")
-        return max(usage_bytes - sum(sizes[name] for name in files.cached), 0)
-    except OSError, KeyError, ValueError:
+        usage_bytes = int(text_of(directory, files.usage))
+        return max(usage_bytes - _sum_in(text_of(directory, "memory.stat"), *files.cached), 0)
+    except OSError, IndexError, ValueError:
         return resident_bytes(root)

@@ -84,12 +84,12 @@ class ReloadedFiles:
         return bool(self._followed)
 
     async def run(self, on_refused: Callable[[str], None] = lambda _text: None) -> None:
-        """Read files that have changed, until cancelled.
+        """Read files that have changed, until cancelled. Call `follow` first.
 
         Args:
             on_refused: called with the reason each time files cannot be used.
         """
-        while True:
+        while self._followed:
             with trio.move_on_after(LOOK_S):
                 await self._asked.wait()
             asked = self._asked.is_set()

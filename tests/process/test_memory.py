@@ -173,7 +173,7 @@ async def test_limits_are_followed_when_they_are_set_raised_lowered_and_lifted(
         assert await set_limit("pod/node", 800 * MIB) == [400, 800, 500]
         assert await set_limit("pod", 350 * MIB) == [100, 350, 350]
         with monkeypatch.context() as patch:
-            patch.setattr(Path, "read_text", no_descriptor)
+            patch.setattr("cluster.process.memory.text_of", no_descriptor)
             await trio.sleep(2 * FOLLOW_S)
         assert await set_limit("pod", "max") == [400, 800, 500]
         nursery.cancel_scope.cancel()

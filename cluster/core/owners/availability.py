@@ -38,11 +38,11 @@ def availability_by_partition(
         is_full = all(each in reachable and each not in late for each in (*current, *target))
         return Availability.FULL if is_full else Availability.DEGRADED
 
-    late: dict[int, tuple[NodeId, ...]] = {}
+    late: list[tuple[NodeId, ...]] = [()] * len(view.groups)
     for node, partitions in recovering.items():
-        for partition in bits_of(partitions):
-            late[partition] = (*late.get(partition, ()), node)
-    return tuple(availability(group, late.get(at, ())) for at, group in enumerate(view.groups))
+        for partition in bits_of(partitions & ((1 << len(late)) - 1)):
+            late[partition] += (node,)
+    return tuple(map(availability, view.groups, late, strict=True))
 
 
 def is_cut_off(without_quorum: int, partitions: int) -> bool:

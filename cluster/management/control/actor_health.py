@@ -36,16 +36,18 @@ class ActorHealth:
 
     def delayed(self, names: Iterable[str]) -> list[str]:
         """Return those of these actors that may not answer promptly."""
-        actors = filter(None, map(self._find, names))
+        actors = filter(None, map(self._find, filter(self._may_be_delayed, names)))
         return [_name_of(x.path) for x in actors if x.stalled_s is not None or _problem_of(x)]
 
     def is_stuck(self, name: str) -> bool:
         """Whether asking this actor is futile."""
+        return self._may_be_delayed(name) and _problem_of(self._find(name)) == "stuck"
+
+    def _may_be_delayed(self, name: str) -> bool:
         try:
-            cell = self._system.cell(name)
+            return self._system.cell(name).may_be_delayed()
         except NoSuchActor:
             return False
-        return bool(cell.stalled_s()) and _problem_of(cell.introspect(children=False)) == "stuck"
 
     def problems(self, unanswered: Collection[str] = ()) -> list[dict[str, Any]]:
         """Describe each actor that has a problem. Those in `unanswered` are at least slow."""

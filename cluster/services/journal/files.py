@@ -189,10 +189,10 @@ class Directory:
 
     def _files(self) -> Iterator[tuple[str, int]]:
         """Yield the names and sizes of the files of all series, except broken links."""
-        for path in self._path.iterdir():
-            if SEGMENT_NAME.match(path.name):
+        for entry in [*os.scandir(self._path)]:
+            if SEGMENT_NAME.match(entry.name):
                 with contextlib.suppress(FileNotFoundError):
-                    yield path.name, path.stat().st_size
+                    yield entry.name, entry.stat().st_size
 
     async def quarantined_bytes(self, ending: str | tuple[str, ...] = (OLD, DAMAGED)) -> int:
         """Return the size of the files with an ending, in all series."""
