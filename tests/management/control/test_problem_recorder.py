@@ -18,7 +18,7 @@ from cluster.core.telemetry.history import STEP_S, SampleHistory
 from cluster.core.telemetry.load import RECENT
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.topics import AnswerTopic
-from cluster.management.control import story_problems
+from cluster.management.control import problem_recorder, story_problems
 from cluster.management.control.api import ControlAccess, Standby
 from cluster.management.control.problem_recorder import ProblemRecorder
 from cluster.management.diagnosis import node_answers
@@ -46,7 +46,7 @@ async def review_forever(node, step_s):
     access = ControlAccess(
         context, node.config, node.events, control.access_control, standby=standby
     )
-    recorder = ProblemRecorder(context, access.answer)
+    recorder = ProblemRecorder(context, access.answer, control.actor_health.problems)
     history = SampleHistory(node.registry, trio.current_time())
     for number in range(1, 1000):
         await trio.sleep(step_s)
@@ -84,6 +84,21 @@ async def test_a_healthy_cluster_records_nothing():
             await cache.set("key", number)
             await trio.sleep(1)
         assert await story(cluster, "--since", "18s") == []
+
+
+@virtual()
+async def test_reviews_are_rare_only_while_a_node_is_idle(monkeypatch):
+    reviews = []
+    monkeypatch.setattr(problem_recorder, "problems_of", lambda *_: reviews.append(1) or ())
+    async with memory_cluster(1) as cluster, cluster.client() as cache, reviewing(cluster):
+        await trio.sleep(3.5 * STEP_S)
+        reviews.clear()
+        await trio.sleep(2 * problem_recorder.CALM_STEPS * STEP_S)
+        assert len(reviews) == 2
+        for _ in range(3):
+            await cache.set("key", 1)
+            await trio.sleep(STEP_S)
+        assert len(reviews) == 2 + 3
 
 
 @virtual()
@@ -156,6 +171,7 @@ async def test_the_nodes_that_reply_before_syncing_are_told_to_change_although_t
 @virtual()
 async def test_a_disk_that_is_slow_three_times_takes_one_line():
     async with memory_cluster(data_dir="disk") as cluster, reviewing(cluster):
+        await trio.sleep(3 * STEP_S)  # until the node is calm
         syncs = cluster["n3"].node.registry.find("hypercache_dist_journal_sync_seconds").labels()
         await trio.sleep(0.5)
         for sync_s in ([0.08] * 15 + [0.001] * 10) * 3:
