@@ -71,6 +71,10 @@ class Ref[M]:
         handle_now((message, trace.new_id(), cause, chain, trace.clock(), None, weight), "send")
         return True
 
+    def is_idle(self) -> bool:
+        """Whether the actor would handle a message from `hand_over` immediately."""
+        return self._recipient.free() is not None
+
     def tell_control(self, message: M, *, cause: int = 0, chain: int = 0) -> bool:
         """Send on the unbounded control lane, ahead of user messages. Use only for rare events."""
         return self._recipient.post_control(message, cause or ACTIVE.get().cause, chain)

@@ -55,10 +55,12 @@ ALLOWED = {
         "Node._on_outdated Node._on_fenced Node._hand_over_ledger Node._make_standby",
     ),
     "a message for several peers is encoded once": ("peers link-* front_door session-*", "Codec"),
+    "an idle link writes a lone part of `ordered` without a message": ("*", "Link.write_part"),
     "frozen, with a dict or list that is filled once": ("*", "RingView Hello"),
 }
 ALLOWED_CALLBACKS = {"ClientBatch.on_taken", "ClientBatch.on_unanswered"}
-"""They limit the requests that wait. As messages, they would add to the cost of each frame."""
+ALLOWED_CALLBACKS |= {"LinkUp.write_part", "PeerUp.write_part", "MembersChanged.up[].write_part"}
+"""They limit the requests that wait, or write a frame. As messages, each frame would cost more."""
 ALLOWED_TO_KEEP = {
     # A sender may keep these parts of its messages, as long as no actor changes them.
     "Outgoing.header": "one header serves many frames",

@@ -1,6 +1,6 @@
 """Messages to a peer link, and the link's notifications about its connection."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final, TypeAlias
 
 import attrs
@@ -14,6 +14,9 @@ from cluster.wire.messages import ToPeer
 
 NO_HEADER: Final = FrameHeader(0, 0, 0)
 """For messages that need neither a clock reading nor a ring."""
+
+PartWriter: TypeAlias = Callable[[OrderedPart], bool]
+"""Writes a part without a message to its link, if that is idle. Otherwise it returns False."""
 
 
 @attrs.define  # not frozen: one is created per frame, and frozen ones cost three times as much
@@ -41,6 +44,7 @@ class LinkUp:
     boot: int
     cluster_ids: ClusterIds = ()
     runs_detector: bool = False
+    write_part: PartWriter | None = attrs.field(default=None, eq=False, repr=False)
 
 
 @attrs.frozen

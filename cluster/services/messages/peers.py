@@ -10,7 +10,7 @@ from cluster.core.membership.peer_directory import MemberEntry
 from cluster.core.messages.channels import Published, PublishedReply
 from cluster.core.messages.ordered import OrderedPart
 from cluster.net.dial_causes import DialCause
-from cluster.services.messages.link import Outgoing
+from cluster.services.messages.link import Outgoing, PartWriter
 from cluster.wire.client_messages import FrameHeader
 
 STATE_ALIVE: Final = "alive"
@@ -23,6 +23,7 @@ class PeerUp:
     node_id: str
     boot: int
     link: Ref[Outgoing | OrderedPart]
+    write_part: PartWriter | None = attrs.field(default=None, eq=False, repr=False)
 
 
 @attrs.frozen

@@ -71,7 +71,6 @@ from cluster.services.peers.outbox import Outbox
 from cluster.services.peers.traffic import Traffic
 from cluster.services.timer import AT_ONCE_S, Timer
 from cluster.services.vocabulary import Decision
-from cluster.wire import lone_parts
 from cluster.wire.codec import Codec
 from cluster.wire.credentials import Credential
 from cluster.wire.handshake import Hello, Welcome
@@ -212,7 +211,7 @@ class Link(Behaviour[LinkMessage]):
         self._address: Final = address
         self._peers: Final = peers
         self._options: Final = options
-        self._is_msgpack: Final = options.codec.name == "msgpack"
+        self._is_buggified: Final = options.node.environment.is_buggified
         self._connection: Connection | None = None
         self._backoffs: Final[dict[float, RetryDelays]] = {}
         """The delays since the last connection, by the longest pause for their kind of failure."""
@@ -241,11 +240,7 @@ class Link(Behaviour[LinkMessage]):
         match message:
             case OrderedPart():
                 connection = self._connection
-                if not (
-                    connection is not None
-                    and self._is_msgpack
-                    and self._outbox.write_alone(connection, lone_parts.frame_of(message))
-                ):
+                if connection is None or not self._outbox.write_alone(connection, message):
                     self.receive(ctx, Outgoing(NO_HEADER, [message]))
             case Outgoing():
                 if self._connection is None:
@@ -282,6 +277,15 @@ class Link(Behaviour[LinkMessage]):
                 pass  # `settled` writes the next slice
             case _:
                 assert_never(message)
+
+    def write_part(self, own: Ref[LinkMessage], part: OrderedPart) -> bool:
+        """See `PartWriter`. It runs in the caller's task, and has the effect of a message."""
+        connection = self._connection
+        if connection is None or not (own.is_idle() and self._outbox.write_alone(connection, part)):
+            return False
+        if connection.has_unsent or self._is_buggified:  # `settled` has something to do
+            own.hand_over(_GO_ON, is_control=True)
+        return True
 
     def _without_repeats(self, messages: Sequence[ToPeer]) -> list[OrderedPart]:
         """Leave out large messages whose last copy still waits: copies would pile up for ever."""
@@ -431,7 +435,7 @@ class Link(Behaviour[LinkMessage]):
             self._tell_dropped,
             peer=welcome.node_id,
         )
-        details = tuple(welcome.roots), welcome.runs_detector
+        details = tuple(welcome.roots), welcome.runs_detector, partial(self.write_part, ctx.ref)
         self._tell_peers(LinkUp(self._address, ctx.ref, welcome.node_id, welcome.boot, *details))
 
     def _codec_for(self, peer: Welcome) -> Codec:

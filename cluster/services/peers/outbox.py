@@ -8,9 +8,11 @@ import math
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
+from cluster.core.messages.ordered import OrderedPart
 from cluster.errors import ConnectionLost
 from cluster.net.interface import Connection
 from cluster.services.peers.traffic import Traffic
+from cluster.wire import lone_parts
 from cluster.wire.client_messages import FrameHeader
 from cluster.wire.codec import Codec
 
@@ -167,10 +169,11 @@ class Outbox:
         self._urgent, self._parts, self._has_data = [], [], False
         return not connection.has_unsent
 
-    def write_alone(self, connection: Connection, frame: bytes) -> bool:
-        """Send the frame of one message, unless it would overtake another or have to wait."""
-        if self._parts or self._urgent or self._earlier:
+    def write_alone(self, connection: Connection, part: OrderedPart) -> bool:
+        """Send a part in a frame of its own, unless it would overtake a message or have to wait."""
+        if self._parts or self._urgent or self._earlier or self._codec.name != "msgpack":
             return False
+        frame = lone_parts.frame_of(part)
         size_bytes = len(frame)
         if size_bytes > self._codec.message_bytes_max or not connection.send_now(frame):
             return False

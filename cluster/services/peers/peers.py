@@ -30,6 +30,7 @@ from cluster.services.messages.link import (
     LinkUp,
     NodeIdTaken,
     Outgoing,
+    PartWriter,
     ToLink,
 )
 from cluster.services.messages.peers import (
@@ -141,7 +142,7 @@ class Peers(Behaviour[PeersMessage]):
         self._options: LinkOptions | None = None
         self._ring: Final = FollowedRing()
         self._links: dict[str, Ref[ToLink]] = {}
-        self._connected: dict[str, None] = {}
+        self._connected: dict[str, PartWriter | None] = {}
         self._up: dict[str, PeerUp] = {}
         self._introduce_timer: Final = Timer(_IntroduceAgain())
         self._minute_timer: Final = Timer(_Minute())
@@ -299,7 +300,7 @@ class Peers(Behaviour[PeersMessage]):
     async def _on_link_up(self, ctx: _Context, members: PeerDirectory, message: LinkUp) -> None:
         if self._links.get(message.address) != message.link:
             return
-        self._connected[message.address] = None
+        self._connected[message.address] = message.write_part
         self._merge_cluster_ids((*message.cluster_ids, message.boot))
         self._dial_failures.succeeded(message.address)
         self._node.log(
@@ -406,7 +407,7 @@ class Peers(Behaviour[PeersMessage]):
             why = "its link is down, or it does not answer"
             self._node.peer_changes.publish(PeerDown(node, boot, why, has_left))
         for node, boot, address in output.up:
-            self._up[node] = PeerUp(node, boot, self._links[address])
+            self._up[node] = PeerUp(node, boot, self._links[address], self._connected.get(address))
             self._node.log("info", f"{node} can be reached", peer=node)
             if self._ring.view is not None:  # else this node starts, and meets all others
                 record_decision(self._node.trace, ctx, Decision.REACHES, [node])

@@ -179,6 +179,41 @@ async def test_lone_parts_leave_at_once_and_are_counted():
         assert world.traffic.bytes_out.value > 2 * weigh(part(1)) == 200
 
 
+@pytest.mark.parametrize("hindrance", [None, "mail", "suspend", "squeeze", "crash"])
+@virtual()
+async def test_a_part_is_written_without_a_message_only_while_the_link_is_idle(hindrance):
+    async with linked() as (world, _):
+        await trio.sleep(0.1)
+        [up] = world.told(LinkUp)
+        if hindrance == "mail":
+            world.send(write(1))
+        elif hindrance == "crash":
+            world.system.crash("link")
+            await trio.sleep(5)
+        elif hindrance:
+            getattr(world.system, hindrance)("link")
+        assert up.write_part(part(1)) is (hindrance is None)
+        await trio.sleep(0.1)
+        assert ([part(1)] in [frame.messages for frame in world.frames]) is (hindrance is None)
+
+
+@virtual()
+async def test_the_link_sends_the_rest_of_a_part_that_was_written_without_a_message(monkeypatch):
+    flushes = []
+
+    async def flush(_):
+        flushes.append(1)
+        monkeypatch.undo()
+
+    async with linked() as (world, _):
+        await trio.sleep(0.1)
+        monkeypatch.setattr(MemoryConnection, "has_unsent", True)
+        monkeypatch.setattr(MemoryConnection, "flush", flush)
+        assert world.told(LinkUp)[0].write_part(part(1))
+        await trio.sleep(0.1)
+        assert flushes == [1]
+
+
 @pytest.mark.parametrize("urgent", [False, True])
 @pytest.mark.parametrize("way", ["tell", "hand_over"])
 @virtual()
