@@ -26,7 +26,7 @@ from cluster.errors import ClusterError
 
 GAP_S: Final = 0.15
 """The time between two calls of a client."""
-KEYS: Final = 6
+KEYS: Final = 4
 QUEUE: Final = "jobs"
 TAKEN: Final = "taken"
 

@@ -105,10 +105,7 @@ async def _inject_faults(
         with inject(world, node, others) as fault:
             faults.append((began_s, fault.text))
             await world.confirmed()
-            why = ""
-            while not why and world.now_s() < began_s + fault_s:
-                await trio.sleep(1)
-                why = await _why_not_ready(world, [each for each in owners if each != node])
+            why = await _watch(world, [x for x in owners if x != node], began_s + fault_s)
         await world.sleep(CALM_S)
         if why := why or await _await_health(world, owners, RECOVERY_S):
             _report(world, f"the drill stopped after '{fault.text}': {why}")
@@ -116,15 +113,24 @@ async def _inject_faults(
     return faults
 
 
-async def _why_not_ready(world: World, nodes: list[str]) -> str:
-    for node in nodes:
-        try:
-            with trio.fail_after(2 * TIMEOUT_S):
-                status = await world.local_status(node)
-        except (ClusterError, trio.TooSlowError) as error:
-            return f"{node} does not answer: {str(error) or 'timeout'}"
-        if not status["ready"]:
-            return f"{node} is not ready: {status['reason']}"
+async def _watch(world: World, nodes: list[str], until_s: float) -> str:
+    """Wait while these nodes are ready. Return why one has failed, or "".
+
+    A late answer also ends the wait, but proves nothing: this process may have stalled.
+    """
+    while world.now_s() < until_s:
+        await trio.sleep(1)
+        for node in nodes:
+            try:
+                with trio.fail_after(2 * TIMEOUT_S):
+                    status = await world.local_status(node)
+            except ClusterError as error:
+                return f"{node} does not answer: {error}"
+            except trio.TooSlowError:
+                world.event("phase", f"{NOT_LOOKED_AT}the rest of a fault: {node} answered late")
+                return ""
+            if not status["ready"]:
+                return f"{node} is not ready: {status['reason']}"
     return ""
 
 

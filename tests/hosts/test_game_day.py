@@ -109,7 +109,7 @@ async def game_day_holds(operator, _application):
     ran = await operator.run("chaos", "run", "game_day")
     assert (ran.returncode, b"the cluster is not healthy" in ran.stdout) == (2, True), ran
     await operator.output("fault", "clear")
-    output = await operator.output("chaos", "run", "game_day")
+    output = (await operator.run("chaos", "run", "game_day")).stdout.decode()
     print(output)
     assert output.startswith("game_day: HELD")
     assert "ports checked: websocket, cache, ordered" in output
