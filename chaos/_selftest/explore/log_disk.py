@@ -33,9 +33,9 @@ class ModelDisk:
         self.wants_image = True
         self._has_image = False
 
-    def append(self, entry: LogEntry) -> None:
+    def append(self, *entries: LogEntry) -> None:
         """See `LogDisk`. An entry before the first image is saved with that image."""
-        if self._has_image:
+        for entry in entries if self._has_image else ():
             self._add(entry)
 
     def begin(self, image: Image, *, continues: bool) -> None:

@@ -32,8 +32,8 @@ class LogDisk(Protocol):
     def failure(self) -> str:
         """Why the disk does not work; empty if it does."""
 
-    def append(self, entry: LogEntry) -> None:
-        """Save an entry that `StoredLog.accept` has taken, maybe in place of earlier ones."""
+    def append(self, *entries: LogEntry) -> None:
+        """Save entries that `StoredLog.accept` has taken, maybe in place of earlier ones."""
 
     def begin(self, image: Image, *, continues: bool) -> None:
         """Save a whole log. It `continues` if all its entries were loaded or passed to this."""

@@ -69,7 +69,7 @@ async def test_an_owner_that_cannot_save_one_log_does_not_count():
 async def test_an_owner_that_lags_does_not_count_in_the_console_or_the_table():
     async with ordered(**DISKS) as (cluster, connect):
         link, _, third = await led_by_n1(cluster, connect)
-        with patch.object(actor_of(cluster, third)._core.replicas[16], "accept", lambda _: None):
+        with patch.object(actor_of(cluster, third)._core.replicas[16], "accept", lambda *_: None):
             assert await say(link, "INCR count") == 1
             await trio.sleep(2)
             await assert_only_safe(cluster, third, "is behind")
