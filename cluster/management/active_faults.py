@@ -116,7 +116,10 @@ class ActiveFaults:
 
     def recent(self, now: float) -> list[dict[str, Any]]:
         """Return the field `recent_faults` of `status`."""
-        rows = (each.described() | {"ago_s": round(now - at, 1)} for each, at in self.ended)
+        rows = (
+            each.described() | {"age_s": round(now - each.began, 1), "ago_s": round(now - at, 1)}
+            for each, at in self.ended
+        )
         return [row for row in rows if row["ago_s"] < RECENT_S]
 
 

@@ -67,7 +67,7 @@ from cluster.management.control.ring_bodies import ring_head
 from cluster.management.control.ring_topics import RingTopics
 from cluster.management.control.sequence import SequenceTopic, trace_body
 from cluster.management.control.shared_options import shared_options
-from cluster.management.control.story import story_body
+from cluster.management.control.story import recent_events, story_body
 from cluster.management.diagnosis.actor_checks import problem_text
 from cluster.net.throttled_log import ThrottledLog
 from cluster.net.tls.certificates import Certificates
@@ -637,6 +637,7 @@ class ControlApi(ControlAccess):
             "identities": not self.access_control.authority.is_open,
             "open": self._config.token_warning(),
             "lenient": self._permissive_mode.texts(),
+            **recent_events(self._node.trace),
             "faults": self._active_faults(),
             "recent_faults": self._faults.active.recent(trio.current_time())
             if self._faults

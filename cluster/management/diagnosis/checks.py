@@ -27,6 +27,7 @@ from cluster.management.diagnosis.member_checks import check_members
 from cluster.management.diagnosis.network_checks import check_network
 from cluster.management.diagnosis.node_answers import NodeAnswers
 from cluster.management.diagnosis.outage_checks import check_outage
+from cluster.management.diagnosis.pause_checks import check_pauses
 from cluster.management.diagnosis.plugin_checks import check_plugins
 from cluster.management.diagnosis.redis_checks import check_redis
 from cluster.management.diagnosis.setup_checks import check_setup
@@ -53,6 +54,7 @@ def _check_all(situation: Situation) -> Iterator[Finding]:
         return
     answered = [answer for answer in situation.survey.statuses if answer.body is not None]
     yield from check_members(situation)
+    yield from check_pauses(situation)
     yield from check_data(situation)
     yield from check_network(situation)
     yield _pace(situation)

@@ -95,6 +95,8 @@ async def test_status():
             "lenient": [],
             "faults": [],
             "recent_faults": [],
+            "pauses": [],
+            "takeovers": [],
         }
 
 

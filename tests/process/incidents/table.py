@@ -318,7 +318,11 @@ _ROWS = (
     ),
     Incident(
         paused_node,
-        Cause({"members answer", "stands_still", "stall"}, {*OUTAGE, *LATE}, slow_s=1.0),
+        Cause(
+            {"members answer", "nodes have not paused", "stands_still", "stall"},
+            {*OUTAGE, *LATE},
+            slow_s=1.0,
+        ),
     ),
     Incident(
         unreachable_node,
@@ -386,7 +390,7 @@ _ROWS = (
         repeated_pauses,
         Cause(
             {"nodes do not stall", "often_stalls", "stall"},
-            {*LATE, *DISTANT, *OUTAGE, "stands_still"},
+            {*LATE, *DISTANT, *OUTAGE, "stands_still", "nodes have not paused"},
             slow_s=0.2,
         ),
     ),

@@ -45,7 +45,7 @@ STARVED = frozenset({
     "stands_still", "suspects", "declares_alive", "cannot_reach", "needs_other_nodes_to_reach",
     "hears_that_clients_cannot_reach", "late_probes", "members answer",
     "targets answer", "probes are answered in time", "the others can take the load of a node",
-    *FAILED_CALLS,
+    "nodes have not paused", *FAILED_CALLS,
 })  # fmt: skip
 """Codes that are true of a node that got no core for much of a second."""
 CALL_DELAYS = frozenset({"busy", "stall", "client", "mailbox", "no_answer"})
