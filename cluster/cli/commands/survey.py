@@ -38,6 +38,7 @@ from cluster.management.diagnosis.answers import (
     Answer,
     database_text,
     holder_of_ordered,
+    ordered_keys_at,
     ring_text,
 )
 from cluster.management.diagnosis.data_checks import check_ownership
@@ -114,8 +115,11 @@ async def _status(shell: Shell, arguments: argparse.Namespace) -> int:
             report["databases"] = databases
         shell.output.json(report)
     else:
-        _print_statuses(shell, answers)
         logs = logs_of(answers)
+        ordered_keys = {
+            x.member.id: ordered_keys_at(x.member.id, databases, logs.values()) for x in answers
+        }
+        _print_statuses(shell, answers, ordered_keys)
         for row in databases:
             log = f"; {log_text(logs[row['database']])}" if row["database"] in logs else ""
             shell.output.remark(database_text(row) + log)
@@ -148,16 +152,17 @@ def _silent_node_json(answer: Answer) -> dict[str, Any]:
     return {"node": answer.member.id, "error": answer.error, "seen_by_others": answer.member.state}
 
 
-def _print_statuses(shell: Shell, answers: Sequence[Answer]) -> None:
+def _print_statuses(
+    shell: Shell, answers: Sequence[Answer], ordered_keys: Mapping[str, int]
+) -> None:
     """Print the table of the nodes, their warnings about open access, and injected faults."""
     if shell.output.for_people:
         has_disk = any((answer.body or {}).get("disk") for answer in answers)
         columns = STATUS_COLUMNS if has_disk else STATUS_COLUMNS[:-1]
-        row_of = _row_for_people
+        rows = [_row_for_people(x, ordered_keys[x.member.id])[: len(columns)] for x in answers]
     else:
         columns = PIPED_COLUMNS
-        row_of = _row_for_scripts
-    rows = [row_of(answer)[: len(columns)] for answer in answers]
+        rows = [_row_for_scripts(answer) for answer in answers]
     padded = [row + [None] * (len(columns) - len(row)) for row in rows]
     shell.output.table(columns, padded)
     for answer in answers:
@@ -179,14 +184,14 @@ async def _remark_on_idle_nodes(shell: Shell, arguments: argparse.Namespace) -> 
         shell.output.remark(f"WRONG: {finding.headline}: {finding.seen}; {advice}")
 
 
-def _row_for_people(answer: Answer) -> list[Any]:
+def _row_for_people(answer: Answer, ordered_keys: int) -> list[Any]:
     body = answer.body
     if body is None:
         return _status_row(answer, ())
     held = size_text(body["memory_bytes"])
     limit = body["memory_max"]
     memory = f"{held} of {size_text(limit)}" if limit else held
-    return [*_status_row(answer, (body["keys"], memory)), _disk(body.get("disk"))]
+    return [*_status_row(answer, (body["keys"] + ordered_keys, memory)), _disk(body.get("disk"))]
 
 
 def _disk(disk: Mapping[str, Any] | None) -> str | None:

@@ -15,6 +15,7 @@ from cluster.cli.terminal.output import readable
 from cluster.cli.terminal.tables import drawn
 from cluster.client.control.answers import bytes_of
 from cluster.core.reserved_keys import shown_name
+from cluster.management.diagnosis.answers import ordered_keys_at
 from cluster.parsing.values import size_text
 
 SORTS: Final[Mapping[str, str]] = {
@@ -111,7 +112,7 @@ def page(view: View, sort: str, width: int | None = None) -> str:
         + _totals(overview),
         _problems(overview["findings"]),
         _ring_change(overview["ring"]["change"]),
-        drawn(COLUMNS, [_node_cells(row) for row in view.nodes(sort)], width=width),
+        drawn(COLUMNS, [_node_cells(row, overview) for row in view.nodes(sort)], width=width),
         _loads(view.nodes(sort), width),
         _clients(view, width),
         _queues(view, width),
@@ -254,15 +255,16 @@ def _bar(value: float | None, top: float) -> str:
     return BARS[height]
 
 
-def _node_cells(row: Mapping[str, Any]) -> list[str]:
+def _node_cells(row: Mapping[str, Any], overview: Mapping[str, Any]) -> list[str]:
     if row["error"]:
         return [readable(row["id"]), _state(row), *["-"] * (len(COLUMNS) - 2)]
+    keys = row["keys"] + ordered_keys_at(row["id"], overview["databases"], overview["logs"])
     return [
         readable(row["id"]),
         _state(row),
         _rate(row["requests_per_s"]),
         _duration(row["p99_s"]),
-        f"{row['keys']:,}",
+        f"{keys:,}",
         _memory(row["memory_bytes"], row["memory_max"]),
         "-" if row["hints"] is None else f"{row['hints']:,}",
         "yes" if row["safe_to_restart"] else "no",

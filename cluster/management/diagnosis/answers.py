@@ -1,6 +1,6 @@
 """Answers of the members of a cluster to control topics."""
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Any, Final
 
@@ -101,6 +101,14 @@ def holder_of_ordered(statuses: Sequence[Answer]) -> SurveyedMember | None:
     """Return a member that holds or refuses an ordered database; None if these are not used."""
     bodies = ((each.member, each.body or {}) for each in statuses)
     return next((x for x, body in bodies if body.get("ordered_records") or body.get("logs")), None)
+
+
+def ordered_keys_at(
+    node: str, databases: Iterable[Mapping[str, Any]], logs: Iterable[Mapping[str, Any]]
+) -> int:
+    """Count the keys of the readable ordered databases that a node owns."""
+    owned = {each["database"] for each in logs if node in each["owners"]}
+    return sum(each.get("keys", 0) for each in databases if each["database"] in owned)
 
 
 def database_text(row: Mapping[str, Any]) -> str:

@@ -64,11 +64,20 @@ def step(requests_per_s, at_ms=0):
 
 def view(*nodes, history=(), findings=(), change=None, at_ms=0, **more):
     overview = {"cluster": "shop", "at_ms": at_ms, "nodes": nodes, "ring": {"change": change}}
-    return View(overview | {"history": history, "findings": findings}, **more)
+    overview |= {"history": history, "findings": findings, "databases": [], "logs": []}
+    return View(overview, **more)
 
 
 def names(seen, sort):
     return [row[0] for row in piped_rows(seen, sort)]
+
+
+def test_the_keys_of_a_node_include_those_of_its_ordered_databases():
+    seen = view(node("n1"), node("n2"))
+    seen.overview["databases"] += [{"database": 16, "keys": 234}, {"database": 17, "error": "x"}]
+    seen.overview["logs"] += [{"database": x, "owners": ["n1"]} for x in (16, 17)]
+    rows = [line for line in page(seen, "node", 200).splitlines() if line.startswith(("n1", "n2"))]
+    assert ("1,234" in rows[0], "1,000" in rows[1]) == (True, True)
 
 
 def test_nodes_are_sorted_by_name_or_the_greatest_first_and_silent_ones_come_last():
