@@ -11,6 +11,7 @@ from typing import Final
 from actors.calls import Cause, Term, Vocabulary
 from cluster.core.reserved_keys import NAME_PREFIXES, SHOWN_PREFIXES
 from cluster.core.storage.record import LOCK_SUFFIX
+from cluster.core.telemetry.calls import BEHIND_COMMIT
 
 
 class _NamedCode(enum.Enum):
@@ -244,6 +245,14 @@ _OBJECTIONS: Final = {
     "expired": Term("not answered: too late, or the replica is not ready"),
 }
 
+_ROUTINE: Final = (
+    Decision.HINT_REQUESTED, Decision.HINTS_KEPT, Decision.HINTS_FORWARDED, Decision.HINTS_REPLAYED,
+    Decision.SYNC_MARKED, Decision.SYNC_EQUAL, Decision.SYNC_PULLED, Decision.SYNC_PUSHED,
+    Decision.PULL_STARTED, Decision.CHECK_STARTED, Decision.RECORDS_PULLED, Decision.PULL_FINISHED,
+    Decision.PULL_ACCEPTED, Decision.PARTITIONS_DROPPED,
+)  # fmt: skip
+"""Hints, comparisons and transfers that go as planned."""
+
 OWN_REQUEST: Final = "internal"
 """Replaces the operation in the end record of a request that the node made for itself."""
 
@@ -257,6 +266,7 @@ VOCABULARY: Final = Vocabulary(
     hedged_requests=["Read"],
     idle_waits=["blocked"],
     contention_waits=["contention"],
+    queue_waits=[BEHIND_COMMIT],
     resource_waits=["disk", "journal"],
     objections=_OBJECTIONS,
     refusals=["unavailable"],
@@ -265,4 +275,5 @@ VOCABULARY: Final = Vocabulary(
     key_prefixes=map(bytes.decode, NAME_PREFIXES.values()),
     key_aliases=map(bytes.decode, SHOWN_PREFIXES.values()),
     omissions=[Decision.CALLS_OMITTED.code],
+    routine=[each.code for each in _ROUTINE],
 )

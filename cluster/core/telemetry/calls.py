@@ -10,6 +10,8 @@ from typing import Final, TypeAlias
 import attrs
 
 OK: Final = "ok"
+BEHIND_COMMIT: Final = "the commit before"
+"""The wait of a transaction for the previous batch of its node, or commit of its leader."""
 SLOW_S: Final = 0.01
 """Calls that take longer count as slow."""
 FAR_S: Final = 0.02

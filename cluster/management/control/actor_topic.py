@@ -1,4 +1,4 @@
-"""The control topic `actor`: one actor's mailbox and, for the six subsystems, its state."""
+"""The control topic `actor`: one actor's mailbox and, if it describes itself, its state."""
 
 from typing import Any, Final
 
@@ -13,6 +13,7 @@ from cluster.services.messages.describe import Describe
 SUBSYSTEMS: Final = frozenset(
     ("anti_entropy", "failure_detector", "hint_queue", "rebalancer", "replicator", "ring_keeper")
 )
+DESCRIBED: Final = SUBSYSTEMS | {"ordered"}
 """The actors that answer `Describe`."""
 WAIT_SHARE: Final = 0.5
 """Share of the request's timeout after which the answer says that the actor has not replied."""
@@ -30,7 +31,7 @@ async def actor_topic(
         raise InvalidValue(f"{text}; hypercache actors {system.name} lists them") from None
     name = cell.ref.path.removeprefix(f"/{system.name}/")
     snapshot, unanswered = StateSnapshot(), ""
-    if name in SUBSYSTEMS and not health.is_stuck(name):
+    if name in DESCRIBED and not health.is_stuck(name):
         try:
             snapshot = await cell.ref.ask(Describe(), timeout_s=timeout_s * WAIT_SHARE)
         except AskTimeout:

@@ -65,7 +65,13 @@ _OUTCOMES: Final = {
         for code in ("EXECABORT", "NOAUTH", "NOPERM", "NOSCRIPT", "WRONGPASS", "WRONGTYPE")
     },
 }
-"""By the first word of an error. Others are not recorded, since a script may put a value there."""
+"""By the first word of an error. Any other error has the outcome `error`."""
+_CODE_REASONS: Final = {
+    b"-" + code.encode(): f"a command was answered with {code}; the rest of the error is not "
+    "recorded, as it may quote keys or values"
+    for code in ("ERR", "BUSYGROUP", "INVALIDOBJ", "LOADING", "NOGROUP", "NOPROTO", "NOTBUSY")
+}
+"""The node's other codes. No other word is recorded, since a script may put a value there."""
 _REASONS: Final = {
     "unavailable": "too few nodes can be reached",
     "overloaded": "the node is overloaded",
@@ -75,10 +81,11 @@ _REASONS: Final = {
     "noperm": "the client's identity lacks the permission for this command or key",
     "noscript": "the node does not know the script",
     "wrongtype": "the key holds another type of value than the command needs",
-    "error": "a command was answered with an error, whose text may quote keys or values",
+    "error": "a script returned its own error, whose text may quote keys or values",
     "lost": "the connection ended before the answer was sent",
 }
 """By outcome, for the failures that no error of the cluster explains."""
+_UNEXPLAINED: Final = frozenset({_REASONS["error"], *_CODE_REASONS.values()})
 _DROPPED: Final = "the client left before the command could begin: nothing was done"
 GIVE_UP_MIN_S: Final = 0.05
 """A client that closes its side sooner after its commands may still read the answers."""
@@ -147,14 +154,15 @@ class RunningCall:
         """Note the first error among written answers; clients expect those of trying out CLIENT."""
         for each in answers:
             if each[:1] == b"-":
-                outcome = _OUTCOMES.get(each.partition(b" ")[0])
+                code = each.split(maxsplit=1)[0]
+                outcome = _OUTCOMES.get(code)
                 if outcome or all(command.name != "CLIENT" for command in self.counts):
                     message, reason = self.last_error
                     # The cluster's last reason applies only if this answer quotes that error.
                     reason = reason if message in each else ""
                     if outcome == "wrongpass":
                         reason = self.client.login_refusal
-                    self.fail(outcome or "error", reason)
+                    self.fail(outcome or "error", reason or _CODE_REASONS.get(code, ""))
 
     def keys(self) -> Iterator[tuple[bytes, bool]]:
         """The full names of the keys in `commands`, each with whether it is written."""
@@ -407,7 +415,7 @@ class CommandLog:
         ended.reason = call.reason if call.outcome else ""
         record_call(self._trace, self._path, ended, self.now())
         if call.outcome:
-            is_explained = call.outcome == "error" and call.reason != _REASONS["error"]
+            is_explained = call.outcome == "error" and call.reason not in _UNEXPLAINED
             kind = FailureKind.CALL if is_explained else kind_of(ended)
             self.node.client_failures.add(kind, "resp", call.reason, client.traced_as)
         if is_slow:

@@ -31,16 +31,18 @@ async def test_it_is_the_story_of_the_trace_files(tmp_path, capsys):
         cluster["n1"].crash("anti_entropy")
         await trio.sleep(3)
         shell = SimulatedShell(cluster)
-        ran = await shell.run("story")
+        ran, brief = await shell.run("story", "--all"), await shell.run("story")
         body = json.loads((await shell.run("story", "--json", "--limit", 2)).out)
         for name in ("n1", "n2"):
             write_ring(cluster[name].node.system.trace, tmp_path / name)
-    main([str(tmp_path / "n1"), str(tmp_path / "n2"), "--story"])
+    main([str(tmp_path / "n1"), str(tmp_path / "n2"), "--story", "--all"])
     story = ran.out.decode()
     of_files = re.sub(r".*trace ends.*\n", "", capsys.readouterr().out)
     assert (ran.code, story) == (0, of_files)
     assert re.search(r"(?s)cannot reach n3.*hints for n3: 8.*declares dead n3.*restarts", story)
     assert "secret" not in story
+    assert (b"declares dead n3" in brief.out, b"hints" in brief.out) == (True, False)
+    assert ("see --all" in brief.err, "see --all" in ran.err) == (True, False)
     assert ran.err.startswith("hypercache: n3 does not answer, so its decisions are missing: ")
     assert [row["what"] for row in body["rows"]] == ["crashes", "restarts this actor"]
     assert (body["is_cut"], list(body["gaps"])) == (True, ["n3"])
