@@ -68,6 +68,9 @@ FAILING_IN_0_11 = {
         "cli/commands/test_story.py::test_an_uncorrected_clock_does_not_hide_the_lines_of_other_nodes",
         "cli/commands/test_story.py::test_each_node_whose_decisions_are_missing_is_named",
     ),
+    "the story shows hints only with --all": (
+        "cli/commands/test_story.py::test_it_is_the_story_of_the_trace_files",
+    ),
     "it lists all options, and these have changed": (
         "config/test_config.py::test_every_option_can_come_from_each_source",
     ),

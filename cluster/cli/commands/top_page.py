@@ -258,7 +258,8 @@ def _bar(value: float | None, top: float) -> str:
 def _node_cells(row: Mapping[str, Any], overview: Mapping[str, Any]) -> list[str]:
     if row["error"]:
         return [readable(row["id"]), _state(row), *["-"] * (len(COLUMNS) - 2)]
-    keys = row["keys"] + ordered_keys_at(row["id"], overview["databases"], overview["logs"])
+    databases, logs = overview.get("databases", ()), overview.get("logs", ())
+    keys = row["keys"] + ordered_keys_at(row["id"], databases, logs)
     return [
         readable(row["id"]),
         _state(row),
