@@ -79,11 +79,9 @@ def test_the_messages_about_a_change_end_with_it(page, cluster):
     page.get_by_role("button", name="Cancel the change").click()
     page.get_by_text("Ring change cancelled: n4 joins").wait_for()
     assert page.inner_text(".outcome").startswith("Cancelled: the ring is as it was")
-    post(page, cluster, "/dist/commit", {"weights": {"n2": 2}})
-    page.get_by_text("Ring change in progress: n2 gets weight 2").wait_for()
-    outcome = page.text_content(".outcome")
-    post(page, cluster, "/dist/cancel", {})
-    assert outcome == ""
+    post(page, cluster, "/dist/commit", {"weights": {"n2": 2}})  # no replica has to move
+    page.get_by_text("Ring change finished: n2 gets weight 2").wait_for()
+    assert page.text_content(".outcome") == ""
 
 
 def test_a_plan_ends_when_another_operator_begins_a_change(page, cluster):
@@ -91,7 +89,7 @@ def test_a_plan_ends_when_another_operator_begins_a_change(page, cluster):
     page.get_by_label("n4", exact=True).check()
     page.get_by_role("button", name="Show the plan").click()
     page.get_by_text("Nothing has changed yet").wait_for()
-    post(page, cluster, "/dist/commit", {"weights": {"n2": 2}})
+    post(page, cluster, "/dist/commit", {"join": ["n4"]})
     page.get_by_text("Ring change in progress").wait_for()
     text = page.inner_text(".ring-form")
     post(page, cluster, "/dist/cancel", {})
