@@ -28,7 +28,7 @@ export class Loader {
       failure = error;
       this.isForbidden = error.status === 403;
       if (this.isForbidden) this.loadedAt = null;
-      fill(this.told, this.loadedAt ? staleText(error, this.loadedAt) : `${this.isForbidden ? "Permission denied" : "This cannot be read now"}: ${error.message}`);
+      fill(this.told, this.loadedAt ? staleText(error, this.loadedAt) : `${this.isForbidden ? "Permission denied" : "Unknown"}: ${error.message}`);
       this.told.className = this.isForbidden ? "quiet" : "warning";
     }
     this.told.hidden = !failure;

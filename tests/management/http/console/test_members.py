@@ -138,7 +138,9 @@ class TestWhileTheServingNodeIsCutOff:
         expected = "2 keys in the cache, ordered databases cannot be counted"
         assert expected in page.inner_text("#summary")
         queues = page.get_by_role("region", name="Queues")
-        queues.get_by_text("This cannot be read now").scroll_into_view_if_needed()
+        queues.get_by_text(
+            "Unknown: an ordered database cannot be read"
+        ).scroll_into_view_if_needed()
 
     def test_the_chart_has_no_client_requests(self, page, cluster, drill):
         page.goto(cluster.url())
