@@ -56,8 +56,8 @@ class RowComparison:
 
     def note_commit(self) -> None:
         """Keep the leader's digest for the owners that apply this entry later."""
-        index = self._log.applied.index
-        self._digests[index] = self._log.digest
+        log, index = self._log, self._log.applied.index
+        self._digests[index] = log.table.digest if log.lent else log.digest
         self._digests.pop(index - DIGESTS_KEPT, None)
 
     def on_status(self, node: NodeId, status: LogStatus) -> None:

@@ -28,7 +28,9 @@ def seen(monkeypatch):
     counts = Counter()
 
     def count(owner, method, name_of):
-        def counted(*arguments, real=getattr(owner, method)):
+        real = getattr(owner, method)
+
+        def counted(*arguments):
             counts[name_of(*arguments)] += 1
             return real(*arguments)
 
