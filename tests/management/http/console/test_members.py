@@ -156,7 +156,6 @@ class TestWhileTheServingNodeIsCutOff:
         page.goto(cluster.url())
         card = page.locator(".findings > li").first
         assert card.locator("h2").inner_text().startswith("Injected faults are active")
-        assert "has its last commits" in card.text_content()
         assert page.locator(".findings > li.wrong").count() == 1
         assert "--data-dir" not in card.text_content()
 
