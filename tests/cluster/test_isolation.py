@@ -30,9 +30,9 @@ ALLOWED = {
         "*",
         "ClientFailures",
     ),
-    "plug-in errors and actor crashes are telemetry like the log, and only reports read them": (
+    "plug-in errors, crashes and incidents are telemetry like the log: only reports read them": (
         "*",
-        "PluginFailures ActorHealth BugListeners",
+        "PluginFailures ActorHealth BugListeners Incidents",
     ),
     "clock, network and disk are the machine's": (
         "*",

@@ -157,7 +157,7 @@ groups:
           runbook: docs/alerts/HyperCacheQueueStalled.md
 
       - alert: HyperCacheQueueFlushed
-        expr: sum by (job) (increase(hypercache_dist_incidents_total{kind="flushed_queue"}[30m])) > 0
+        expr: sum by (job) (increase(hypercache_dist_incidents_total{kind="flushed_queue"}[1h])) > 0
         labels: {severity: critical}
         annotations:
           summary: A flush has destroyed queues
@@ -172,7 +172,7 @@ groups:
           runbook: docs/alerts/HyperCacheLockTimeouts.md
 
       - alert: HyperCacheLongScript
-        expr: sum by (job) (increase(hypercache_dist_incidents_total{kind=~"long_.*"}[30m])) > 0
+        expr: sum by (job) (increase(hypercache_dist_incidents_total{kind=~"long_.*"}[1h])) > 0
         labels: {severity: warning}
         annotations:
           summary: A script or command has blocked an ordered database

@@ -11,10 +11,12 @@ pytest.importorskip("django")
 
 from cluster.client import django
 from cluster.client.adapters.django_lock import LockError, LockNotOwnedError
+from cluster.client.machine.call_log import CallLog
 from cluster.client.machine.heartbeat import ASLEEP_S
 from cluster.client.methods.cache import LOCK_TTL_S
 from cluster.client.methods.fixed_lease import FixedLease
 from cluster.client.values import TTL_S_MAX
+from cluster.core.telemetry.client_failures import LOCK_HELD, kind_of
 from cluster.errors import Effect, InvalidValue, StoreFull, Timeout
 from cluster.net.tcp.keep_alive import UNREACHABLE_AFTER_S
 from tests.chaos.kit.applications import holds
@@ -67,6 +69,35 @@ def test_a_lock_without_a_timeout_lasts_as_long_as_its_process(hold):
         assert not await world.run_worker(is_locked)
 
     holds(scenario)
+
+
+@pytest.mark.parametrize(
+    ("is_signed", "holder"),
+    [(True, "process 1 on simulated has held it for 3"), (False, "its holder is unknown")],
+)
+def test_only_a_caller_that_has_waited_reports_the_holder(is_signed, holder):
+    """An extension keeps the holder. Release 0.11.0 names none."""
+
+    def work():
+        lock, new = backend().lock("job", timeout=600), FixedLease.new
+        with patch.object(FixedLease, "new", new if is_signed else unsigned):
+            assert lock.acquire(token="t")
+        time.sleep(30)
+        assert lock.extend(1)
+        assert not backend().lock("job").acquire(blocking=False)
+        assert not backend().lock("job").acquire(blocking_timeout=1)
+        time.sleep(1)
+        lock.release()
+
+    def unsigned(calls, key, token, ttl_s, new=FixedLease.new):
+        fields = new(calls, key, token, ttl_s).body.split(b":")
+        return FixedLease(calls, key, ttl_s, b":".join([*fields[:3], fields[-1]]))
+
+    with patch.object(CallLog, "end", autospec=True, side_effect=CallLog.end) as ended:
+        in_a_worker(work)
+    (failed,) = {x.args[1] for x in ended.call_args_list if x.args[1].outcome == "contended"}
+    assert (failed.name, failed.key, kind_of(failed)) == ("lock", b":1:job", "contention")
+    assert failed.reason.startswith(LOCK_HELD + holder)
 
 
 def test_a_lock_with_a_token_outlives_its_process():
