@@ -126,7 +126,6 @@ class Publisher:
         self._subscribing: Final[dict[trio.Event, None]] = {}
         """An event for each subscription that is being prepared."""
         self._has_work = trio.Event()
-        self.has_had_listeners: Final = trio.Event()
         self._peers: Final = defaultdict[str, _Peer](_Peer)
         self._up: dict[str, PeerUp] = {}
         self._progress_at: dict[str, float] = {}
@@ -351,7 +350,6 @@ class Publisher:
 
     async def _watch(self) -> None:
         """Cut off the listeners of this node whenever it may have missed a message."""
-        await self.has_had_listeners.wait()
         while True:
             await trio.sleep(CHECK_S)
             if self.channels.has_listeners:

@@ -176,7 +176,6 @@ class ClientSubscriptions:
             raise CommandError(exceeds("the subscriptions of a client", self._bytes_max))
         if not self._reservation.grow(size_bytes):
             raise CommandError(NO_ROOM_TO_LISTEN)
-        self._publisher.has_had_listeners.set()
         try:
             self._publisher.channels.listen(self._listener, name, is_pattern=is_pattern)
         except CommandError:
