@@ -98,7 +98,7 @@ services:
         while sleep $$((EVERY_SECONDS - $$(date +%s) % EVERY_SECONDS)); do
           timeout 12h hypercache export /backups/hypercache.hc --keep 7
         done
-    healthcheck: {disable: true}
+    healthcheck: {test: [CMD, test, -w, /backups], interval: 10s}  # `up --wait` fails without one
     volumes: [*backups, "auth:/etc/auth:ro"]
 
 volumes: {auth: , n1: , n2: , n3: }

@@ -7,7 +7,9 @@ import json
 import os
 import re
 import runpy
+import signal
 import ssl
+import subprocess
 import sys
 import time
 import tomllib
@@ -369,6 +371,29 @@ def test_a_pod_that_waits_for_the_others_stops_once_they_go_too(hook):
         "hypercache-3", find_replicas=lambda _: 0 if Path("commands").read_text() else 3
     )
     assert commands == [LEAVE]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("code", "stays"), [(0, True), (3, False)])
+def test_a_container_outlives_only_a_drained_node(code, stays, tmp_path):
+    """Otherwise it would kill the hook. The fake node exits on the signal that is passed on."""
+    script = (DEPLOY / "kubernetes/pod.py").read_text()
+    (tmp_path / "pod.py").write_text(script.replace("/var/run/secrets", str(tmp_path)))
+    node = f"#!/bin/sh\ntrap 'echo; exit {code}' USR1\necho\nwhile sleep 0.01; do :; done\n"
+    (tmp_path / "hypercache").write_text(node)
+    (tmp_path / "hypercache").chmod(0o755)
+    given = pod_of("kubernetes/hypercache.yaml", **FIELDS)[2]
+    given["PATH"] = f"{tmp_path}:{os.environ['PATH']}"
+    command = [sys.executable, tmp_path / "pod.py", "supervise"]
+    with subprocess.Popen(command, env=given, stdout=subprocess.PIPE) as container:
+        container.stdout.readline()
+        container.send_signal(signal.SIGUSR1)
+        container.stdout.readline()
+        if stays:
+            with pytest.raises(subprocess.TimeoutExpired):
+                container.wait(0.2)
+            container.terminate()
+        assert container.wait(5) == code
 
 
 def test_no_pod_is_wanted_in_a_namespace_that_is_being_deleted(pod_script):

@@ -234,6 +234,7 @@ def call_api(path: str, body: object = None) -> Any:
 
 def report(pod: str, text: str) -> None:
     """Create a warning event, which `kubectl events` and `kubectl describe pod` show."""
+    now = strftime("%Y-%m-%dT%H:%M:%SZ", gmtime())
     event = {
         "metadata": {"generateName": f"{pod}."},
         "involvedObject": {
@@ -247,7 +248,8 @@ def report(pod: str, text: str) -> None:
         "reason": "HandoverFailed",
         "message": text[:1024],
         "source": {"component": "hypercache"},
-        "lastTimestamp": strftime("%Y-%m-%dT%H:%M:%SZ", gmtime()),
+        "firstTimestamp": now,
+        "lastTimestamp": now,
     }
     try:
         call_api("/api/v1/namespaces/{namespace}/events", event)
