@@ -105,7 +105,8 @@ def _main(given: list[str]) -> int:
             from cluster.cli.secret_arguments import hide_argument  # noqa: PLC0415 - few write one there
 
             hide_argument(secret)
-        options = client_options(vars(parsed), os.environ)
+        # A command that connects to no cluster may be the one that creates the token file.
+        options = client_options(vars(parsed), os.environ if parsed.run else {})
         from cluster.cli.running import run  # noqa: PLC0415 - loads the client
 
         return run(run_command, parsed, options)

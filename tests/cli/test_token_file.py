@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.cli.main import parse_line
+from cluster.cli.main import main, parse_line
 from cluster.cli.shell import client_options
 from cluster.errors import ConfigError
 
@@ -36,3 +36,9 @@ def test_a_file_without_a_token_is_refused_without_showing_it(text, tmp_path):
     with pytest.raises(ConfigError, match="--token-file") as refusal:
         client_options({}, {"HYPERCACHE_TOKEN_FILE": str(file)})
     assert "secrets" not in str(refusal.value)
+
+
+def test_a_token_can_be_created_before_its_file_exists(tmp_path, monkeypatch, capsys):
+    monkeypatch.setenv("HYPERCACHE_TOKEN_FILE", str(tmp_path / "ops.token"))
+    assert main(["token", "ops"]) == 0
+    assert capsys.readouterr().out.startswith("hct_")
