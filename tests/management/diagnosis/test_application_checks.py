@@ -202,7 +202,7 @@ async def test_a_flush_of_a_queue_is_reported_with_its_client(commands):
         seen = (await problems(cluster))[Check.FLUSHES]
         assert ("FLUSHDB of ordered 0 from 'release' at c1", 2) in flushes(cluster)
         assert len(story(cluster, "flushed_queue")) == 1
-    assert re.match(r"'jobs': .* 2 keys, with 3 members .*\(sent by 'release' at c1:\d+\)", seen)
+    assert re.match(r"'jobs': .*keys: 2, .*queues: 3.*\(sent by 'release' at c1:\d+\)", seen)
 
 
 @virtual()

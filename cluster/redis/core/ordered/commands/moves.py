@@ -75,7 +75,6 @@ def _msetnx(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     return 1
 
 
-@ON_ROWS.executes("lmove")
 def lmove(keys: KeyRows, arguments: Sequence[bytes], *, waits: bool = False) -> Answer:
     """LMOVE source destination LEFT | RIGHT LEFT | RIGHT."""
     from_left, to_left = (is_first_of(SIDES, word) for word in arguments[2:])
@@ -92,6 +91,9 @@ def lmove(keys: KeyRows, arguments: Sequence[bytes], *, waits: bool = False) -> 
     source.keep(source_list)
     note_pop(keys, source.key, took=True, waits=waits)
     return moved[0]
+
+
+ON_ROWS.executes("lmove")(lmove)  # as a decorator, it would hide `waits` from type checkers
 
 
 @ON_ROWS.executes("rpoplpush")

@@ -54,7 +54,8 @@ class StallWatch:
             found = follow(rows, key, group)
             found.is_queue = True
             if growth:
-                found.taken_ms, found.left, found.row_left = *growth[:2], None
+                found.taken_ms, found.left, *_ = growth
+                found.row_left = None
 
     def review(self) -> bytes | None:
         """Report the stalled queues. Returns the value of `QUEUES_ROW` if that has to change."""
