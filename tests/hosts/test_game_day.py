@@ -99,6 +99,7 @@ async def a_killed_run_leaves_nothing(operator, application):
         while b"loaded" not in (said := await process.stderr.receive_some()):
             assert said
         process.kill()
+        await process.wait()
     assert application.keys() != before
     await trio.sleep(30)  # for the pops that are undone
     assert await operator.faults() == []
