@@ -190,20 +190,21 @@ class RemoteWorld(World):
                 totals.update(watch.counters(await self.ask(name, "stats")))
         return dict(totals)
 
-    async def all_reached(self, patience_s: float = REACHED_S) -> None:
-        """Wait until every node reaches all others, and learn how they serve Redis clients.
+    async def all_reached(self) -> None:
+        """Wait until every node reaches all others, and then `prepare` the run.
 
         Raises:
             LaunchError: they did not in time.
         """
-        deadline_s = self.now_s() + patience_s
+        deadline_s = self.now_s() + REACHED_S
         while missing := await self.why_unwell():
             if self.now_s() > deadline_s:
                 raise LaunchError(f"the cluster did not form: {'; '.join(missing)}")
             await trio.sleep(POLL_S)
-        await self._learn_ports()
+        await self.prepare()
 
-    async def _learn_ports(self) -> None:
+    async def prepare(self) -> None:
+        """Learn how the nodes serve Redis clients."""
         for node in self.nodes:
             self._statuses[node] = await self.local_status(node)
         statuses = self._statuses.values()

@@ -29,13 +29,11 @@ from chaos.processes.orders import Arguments, RemoteNode
 from chaos.processes.redis_streams import dial_redis
 from chaos.processes.remote import ANSWER_TIMEOUT_S, PERIOD_S, NodeAccess, RemoteWorld
 from chaos.world.names import Names, Selection, select
-from chaos.world.settling import NAMED_MAX
 from cluster.client import connect
 from cluster.core.reserved_keys import DATABASES, database_label
 from cluster.environment import RealEnvironment, random_stream
 from cluster.errors import ClusterError, Unavailable
 from cluster.gateway.topics import NUMBER_MAX
-from cluster.launch import LaunchError
 from cluster.management.active_faults import NOT_RESTARTED, NOTE, NOTE_TIMEOUT_S, PART
 from cluster.net.websocket.transport import WebSocketTransport
 from cluster.services.vocabulary import VOCABULARY
@@ -49,8 +47,6 @@ CLEAN_UP_S: Final = 30.0
 POPS_RETURN_S: Final = PUT_BACK_S + 2
 """Seconds within which an unconfirmed pop is undone, which creates its queue again."""
 DELETED_AT_ONCE: Final = 100
-HEALTHY_S: Final = 10.0
-"""How long a run waits for a cluster that is not healthy."""
 NODE_FAULTS: Final = {
     "lag": "lag {node} by {ms} ms",
     "skew": "skew {node} by {ms:+} ms",
@@ -271,13 +267,9 @@ class TargetWorld(RemoteWorld):
 
     # ------------------------------------------------------------------ traces
 
-    async def all_reached(self, patience_s: float = HEALTHY_S) -> None:
-        """Wait until every node reaches all others, and begin to copy their traces."""
-        try:
-            await super().all_reached(patience_s)
-        except LaunchError:
-            why = "; ".join((await self.why_unwell())[:NAMED_MAX])
-            raise NotPossible(f"the cluster is not healthy: {why}. Run hypercache doctor") from None
+    async def prepare(self) -> None:
+        """Also begin to copy the nodes' traces."""
+        await super().prepare()
         for node in self.nodes:
             page = await self.ask(node, "trace", from_seq=NUMBER_MAX)
             self._next_seq[node] = page["next_seq"]
@@ -312,7 +304,7 @@ class TargetWorld(RemoteWorld):
         self._redis_use.databases.update(DATABASES)
         await self.clean_up(None)
         await trio.sleep(POPS_RETURN_S)
-        await self._learn_ports()
+        await super().prepare()
         await self.clean_up(None)
 
     async def clean_up(self, folder: Path | None) -> list[str]:

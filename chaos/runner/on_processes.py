@@ -118,6 +118,7 @@ class RealStage(ScenarioStage, abc.ABC):
 
     world: RemoteWorld | None = None
     _counters: Mapping[str, float] = {}
+    _awaits_health = True
 
     def run(self, trace_dir: str | Path | None, trace: bool, horizon_s: float) -> Run:
         """Run the scenario and keep its files; see `run_processes`."""
@@ -175,7 +176,7 @@ class RealStage(ScenarioStage, abc.ABC):
             raise failure
 
     async def _play(self, world: RemoteWorld) -> None:
-        await world.all_reached()
+        await (world.all_reached() if self._awaits_health else world.prepare())
         try:
             await self._played(world)
         finally:

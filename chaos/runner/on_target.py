@@ -40,6 +40,7 @@ class _TargetStage(RealStage):
     def __init__(self, scenario: Scenario, seed: int, target: ClientOptions) -> None:
         super().__init__(scenario, seed, 0, None)
         self._target: Final = target
+        self._awaits_health = not scenario.checks_health
 
     def _command(self, _simulated: str) -> str:
         """Return the command without the token and the transport, which may be secret."""

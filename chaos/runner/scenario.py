@@ -79,6 +79,7 @@ class Scenario:
         options: the options of all nodes.
         redis: whether the redis-py connections of workers go to a simulated Redis.
         intended: its `INTENDED`, which `chaos.search.doubts` checks.
+        checks_health: whether it refuses an unhealthy target itself, so that nothing waits for one.
     """
 
     name: str
@@ -88,6 +89,7 @@ class Scenario:
     options: Mapping[str, Any] = attrs.field(factory=dict)
     redis: Addresses = False
     intended: object = ()
+    checks_health: bool = False
 
 
 def load(path: str | Path) -> Scenario:
@@ -131,7 +133,10 @@ def load(path: str | Path) -> Scenario:
         redis = False  # an existing scenario may use this name for a URL or a client
     nodes = getattr(module, "NODES", default_nodes(redis, options, NODES_DEFAULT))
     intended = getattr(module, "INTENDED", ())
-    return Scenario(file.stem, play, str(path), nodes, dict(options), redis, intended)
+    checks_health = getattr(module, "CHECKS_HEALTH", False) is True
+    return Scenario(
+        file.stem, play, str(path), nodes, dict(options), redis, intended, checks_health
+    )
 
 
 def _find(path: Path) -> Path:

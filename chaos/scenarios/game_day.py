@@ -19,6 +19,7 @@ from cluster.core.reserved_keys import DATABASES
 from cluster.errors import ClusterError
 
 NODES = 3
+CHECKS_HEALTH = True
 OPTIONS = {"resp_ordered": "0.0.0.0:6379"}
 FAULTS: Sequence[Callable[[World, str, list[str]], FaultHandle]] = (
     lambda world, node, others: world.partition(node, others),
