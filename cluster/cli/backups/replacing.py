@@ -4,6 +4,9 @@ A nightly export also runs after a cluster has lost its keys, when the old file 
 Clients have usually written some new keys by then, so the new file need not be empty.
 """
 
+import gzip
+import itertools
+import zlib
 from pathlib import Path
 from typing import Final
 
@@ -11,7 +14,7 @@ from cluster.cli.backups.json_lines import check_encoding, is_json_lines, parts_
 from cluster.core.journal.frames import Damage
 from cluster.core.types import VALUE_BYTES_MAX, CoreError
 from cluster.management.exports.export_file import check_start, is_export, parts_of
-from cluster.management.exports.unpacking import START_BYTES, unpacked
+from cluster.management.exports.unpacking import GZIP_START, START_BYTES, unpacked
 from cluster.services.journal.paged_file import PagedFile
 
 SHRINK_FACTOR: Final = 2
@@ -50,14 +53,30 @@ def keep_if_fuller(path: Path, new_keys: int, new_bytes: int) -> str:
 def rotate(path: Path, count: int) -> None:
     """Rename FILE to FILE.1, FILE.1 to FILE.2 and so on, so that a new FILE makes `count` files.
 
+    A number is skipped if its file is no export.
+
     Raises:
         OSError: one cannot be renamed.
     """
-    files = [path, *(Path(f"{path}.{number}") for number in range(1, count))]
+    numbered = (Path(f"{path}.{number}") for number in itertools.count(1))
+    files = [path, *itertools.islice(filter(is_replaceable, numbered), count - 1)]
     # Stop at a gap, so that repeating an interrupted rotation drops no further file.
     last = next((at for at, each in enumerate(files) if not each.exists()), count - 1)
     for at in range(last, 0, -1):
         files[at - 1].replace(files[at])
+
+
+def is_replaceable(path: Path) -> bool:
+    """Return whether a file is absent, or begins like an export in any format."""
+    if not path.is_file():
+        return not path.exists()
+    try:
+        with path.open("rb") as file:
+            is_packed = file.peek().startswith(GZIP_START)
+            start = (gzip.GzipFile(fileobj=file) if is_packed else file).read(START_BYTES)
+    except OSError, EOFError, zlib.error:
+        return False
+    return not start or is_export(start) or is_json_lines(start)
 
 
 def _keys_in(path: Path) -> int:

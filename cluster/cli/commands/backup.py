@@ -41,7 +41,7 @@ from cluster.cli.backups.json_lines import (
 )
 from cluster.cli.backups.ordered_keys import SnapshotLostError, lacking_databases
 from cluster.cli.backups.redis_link import is_url, linked, parse_url
-from cluster.cli.backups.replacing import keep_if_fuller, rotate
+from cluster.cli.backups.replacing import is_replaceable, keep_if_fuller, rotate
 from cluster.cli.backups.restoring import RestoredRecords, parts_with, read_offline_journals
 from cluster.cli.backups.retrying import retrying
 from cluster.cli.backups.target import has_keys
@@ -212,6 +212,11 @@ async def _export(shell: Shell, arguments: argparse.Namespace) -> int:
             "beginning"
         )
     path = _new_file(arguments.file, replace=arguments.force or arguments.keep > 0)
+    if not (arguments.force or is_replaceable(path)):
+        raise ConfigError(
+            f"export: {arguments.file} exists and is no readable export; name another file, or "
+            "add --force"
+        )
 
     def target() -> Path:
         return _target(shell, path, partial_path, place, arguments.keep)
@@ -293,7 +298,8 @@ def _target(shell: Shell, path: Path, partial_path: Path, place: Place, keep: in
         return Path(f"{path}.incomplete")
     if path.exists() and (warning := keep_if_fuller(path, place.keys, partial_path.stat().st_size)):
         shell.output.remark(warning)
-    rotate(path, keep)
+    if keep:
+        rotate(path, keep)
     return path
 
 

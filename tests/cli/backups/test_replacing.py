@@ -57,14 +57,31 @@ def contents(folder):
 
 def test_an_interrupted_rotation_costs_no_further_file(tmp_path):
     for name in ("backup", "backup.2", "backup.3"):
-        (tmp_path / name).write_text(name)
+        (tmp_path / name).write_text(f"{{{name}")
     for _ in range(2):
         rotate(tmp_path / "backup", 4)
     assert contents(tmp_path) == {
-        "backup.1": b"backup",
-        "backup.2": b"backup.2",
-        "backup.3": b"backup.3",
+        "backup.1": b"{backup",
+        "backup.2": b"{backup.2",
+        "backup.3": b"{backup.3",
     }
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", FORMATS)
+@virtual()
+async def test_keep_leaves_other_files_alone(tmp_path, kind):
+    file, others = tmp_path / "data", {"notes": b"text", "data.1": b"\x1f\x8bcut off"}
+    for name, content in others.items():
+        (tmp_path / name).write_bytes(content)
+    async with memory_cluster(1) as cluster, cluster.client() as cache:
+        await cache.set("k", 1)
+        refused = await run(cluster, "export", tmp_path / "notes", "--keep", "1")
+        assert (refused.code, "notes exists" in refused.err) == (2, True)
+        for _ in range(3):
+            assert (await run(cluster, "export", file, "--keep", "2", "--format", kind)).code == 0
+    assert others.items() < contents(tmp_path).items()
+    assert contents(tmp_path).keys() - others.keys() == {"data", "data.2"}
 
 
 @pytest.mark.slow
