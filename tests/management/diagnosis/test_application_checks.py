@@ -132,6 +132,18 @@ async def test_keys_for_single_replies_do_not_displace_a_queue(monkeypatch):
 
 
 @virtual()
+async def test_a_message_that_expires_is_no_backlog():
+    """A reply arrives after its reader has given up, and a channel outlives its reader."""
+    async with ordered(1) as (cluster, connect):
+        link = await connect("n1")
+        await say(link, "BRPOP reply 0.1", "BZPOPMIN channel 0.1", "BRPOP jobs 0.1")
+        await say(link, "LPUSH reply a", "EXPIRE reply 600", "LPUSH jobs a")
+        await say(link, "ZADD channel 1 a", "EXPIRE channel 60")
+        await trio.sleep(STALL_S)
+        assert [each["key"] for each in incidents(cluster)] == ["'jobs'"]
+
+
+@virtual()
 async def test_steady_traffic_needs_no_further_commits():
     async with ordered(1) as (cluster, connect):
         link = await connect("n1")
@@ -213,6 +225,16 @@ async def test_a_flush_that_is_undone_is_not_reported():
         await ask(link, "EVAL", "redis.call('flushdb') while true do end", 0)
         assert await say(link, "LLEN jobs") == 1
         assert story(cluster, "flushes", "flushed_queue") == []
+
+
+@virtual()
+async def test_in_a_declared_cache_only_lists_with_consumers_are_queues():
+    async with ordered(1, resp_ordered_evict=(0,)) as (cluster, connect):
+        link = await connect("n1")
+        await say(link, "RPUSH timeline a b", "FLUSHDB")
+        assert incidents(cluster) == []
+        await say(link, "BRPOP jobs 0.1", "RPUSH jobs a", "RPUSH timeline a b", "FLUSHDB")
+        assert [each["key"] for each in incidents(cluster)] == ["'jobs'"]
 
 
 @virtual()

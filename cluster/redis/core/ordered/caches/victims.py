@@ -29,6 +29,8 @@ _END: Final = layout.after(KEY)
 class CacheRows(Rows):
     """Rows that count each lookup of a key. Other databases thus pay nothing for counting."""
 
+    is_cache = True
+
     def __init__(self, table: RowTable, uncommitted: UncommittedChanges | None = None) -> None:
         super().__init__(table, uncommitted)
         self._popularity: Final = Popularity(COUNTERS_MIN)

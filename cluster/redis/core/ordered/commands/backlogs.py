@@ -2,7 +2,8 @@
 
 A key is a queue because of what clients do with it: a blocking pop has asked for it, other pops
 have polled it, or it has a consumer group. A log, a set of delayed tasks or a list of dead tasks is
-therefore no queue, even if an operator empties it once.
+therefore no queue, even if an operator empties it once. Nor is a key that expires, such as a reply
+whose reader has given up.
 """
 
 from heapq import nlargest
@@ -59,7 +60,7 @@ def backlog_of(rows: Rows, row: bytes | None, group: bytes = NO_GROUP_NAME) -> i
         return 0
     number, length, *last_id = layout.CONTENT.unpack_from(row, -layout.CONTENT.size)
     if not group:
-        return int(length)
+        return 0 if layout.HEAD.unpack_from(row)[1] else int(length)
     if (found := StreamNotes(rows, 0, number).group(group)) is None:
         return 0
     ends = found.last_id, last_id[0] * SEQUENCES + last_id[1]
@@ -72,14 +73,15 @@ def queued(keys: KeyRows) -> dict[bytes, int]:
     """Return the length of each key that a flush would destroy, and that no cache would hold.
 
     These are the lists and streams without an expiry. In a database with consumers, sorted sets
-    count too, since they may hold delayed tasks.
+    count too, since they may hold delayed tasks. In a declared cache, only known queues count.
     """
     rows = Rows(keys.rows.table)  # this work does not count against the client's limits
     known = [rows.get(each.row_key) for each in keys.rows.consumed.values() if each.is_queue]
-    some = (row for _, row in islice(layout.below(rows, layout.KEY), SEARCHED_MAX))
+    searched = 0 if keys.rows.is_cache else SEARCHED_MAX
+    some = (row for _, row in islice(layout.below(rows, layout.KEY), searched))
     return {
         key_in(row): length
         for row in filter(None, (*known, *some))
-        if row[:1] in (b"lzx" if known else b"lx") and not layout.HEAD.unpack_from(row)[1]
+        if row[:1] in (b"lzx" if known else b"lx")
         if key_in(row).startswith(keys.prefixes or b"") and (length := backlog_of(rows, row))
     }
