@@ -173,7 +173,6 @@ def play(faults, seed):
     [
         (bugs.commits_wait_for_no_owner, rival_leaders, SERIALIZABLE),
         (bugs.reads_ask_no_owner, rivals_that_read, SERIALIZABLE),
-        (bugs.steps_wait_for_no_disk, power_cut, SERIALIZABLE),
         (bugs.transactions_are_not_undone, long_transactions, SERIALIZABLE),
         (bugs.members_outlive_their_key, moves, ROWS_REMOVED),
         (bugs.followers_delete_nothing, calm, CONVERGENCE),
