@@ -21,7 +21,7 @@ import trio
 
 from actors import Askable
 from cluster.client.control.key_listing import KeyListing
-from cluster.client.control.owner_poll import OwnerPoll
+from cluster.client.control.owner_poll import HEDGE_S, OwnerPoll
 from cluster.core.globs import fixed_prefix
 from cluster.core.identity.identity import Identity
 from cluster.core.key_limits import LISTED_KEYS_MAX, LONG_PAGE_KEYS_MAX
@@ -108,7 +108,7 @@ class StoredKeys:
         self._store = store
         self._partitions: Final = partitions
         self._poll: Final = OwnerPoll(first=node_id)
-        self._poll_all: Final = OwnerPoll()
+        self._poll_all: Final = OwnerPoll(patience_s=HEDGE_S)
         """For deleting, where an owner that is not asked would cost a search for tombstones."""
 
     async def _page(

@@ -210,3 +210,15 @@ async def test_a_flush_searches_for_tombstones_only_within_its_pages(down, monke
         assert 2 <= searched.total() / len(searched) < 2.5
     else:
         assert not searched
+
+
+@pytest.mark.parametrize("silent", ["n2", "n3"])
+@virtual(horizon_s=100)
+async def test_a_flush_waits_only_briefly_for_a_silent_owner(silent):
+    async with memory_cluster(3, **OPTIONS) as cluster, cluster.only("n1") as cache:
+        await cache.set_many(SESSIONS)
+        cluster.network.faults.partition(silent, "n1")
+        began = trio.current_time()
+        assert not isinstance(await redis(cluster, "FLUSHDB"), ErrorReply)
+        assert trio.current_time() - began < 0.5
+        assert await listed(cache) == set()
