@@ -102,6 +102,9 @@ class Project:
             if self.engine == "podman":
                 stack.enter_context(self._podman_service())
             stack.callback(self.compose, "down", "--volumes", "--timeout", "1")
+            # The backups belong to the container's user, so pytest could not delete them.
+            as_root = ("run", "--rm", "--no-deps", "-T", "--entrypoint=chmod", "backup-directory")
+            stack.callback(self.compose, *as_root, "-R", "a+rwX", "/backups")
             stack.callback(lambda: print(self.compose("logs", "--tail", "30")))  # noqa: T201
             yield self
 

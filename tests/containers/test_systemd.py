@@ -122,7 +122,7 @@ def test_a_confined_node_runs_scripts_and_reloads(application, token):
     assert runs_lua(6379, token)
     process = shown("n1", "MainPID")
     shell("n1", "systemctl reload hypercache")
-    wait_for(lambda: "SIGUSR1" in shell("n1", "journalctl --unit hypercache"), PATIENCE_S, 1)
+    wait_for(lambda: "reloaded:" in shell("n1", "journalctl --unit hypercache"), PATIENCE_S, 1)
     assert shown("n1", "MainPID") == process
 
 
@@ -155,7 +155,7 @@ def test_a_backup_restores_all_keys_after_the_directories_were_deleted(applicati
     assert application.lost(application.keys) == []
 
 
-def test_an_instance_of_the_template_runs_scripts_reloads_and_drains(token):
+def test_an_instance_of_the_template_runs_scripts_reloads_and_stops(token):
     options = "HYPERCACHE_TOKEN_FILE=ops.token\nHYPERCACHE_REPLICATION_FACTOR=1\n"
     shell("n1", "cat >/etc/hypercache/nodes.env", input=options)
     shell("n1", "systemctl start hypercache@01; systemctl reload hypercache@01")

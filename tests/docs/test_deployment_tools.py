@@ -61,6 +61,16 @@ def test_systemd_accepts_the_template(tmp_path):
     assert complaints("systemd-analyze", "verify", tmp_path / "hypercache@01.service") == ""
 
 
+@needs("kubectl")
+def test_a_renamed_instance_refers_to_nothing_of_the_first(tmp_path):
+    shutil.copytree(DEPLOY, tmp_path / "deploy", ignore=shutil.ignore_patterns("backups"))
+    overlay = "resources: [deploy/kubernetes-secure]\nnamePrefix: jobs-\n"
+    (tmp_path / "kustomization.yaml").write_text(overlay)
+    text = subprocess.check_output(["kubectl", "kustomize", tmp_path], text=True)
+    assert "value: jobs-hypercache\n" in text
+    assert not re.findall(r"(?:app:|value:|resourceNames:\s+-) hypercache\n", text)
+
+
 @needs("etcd", "kube-apiserver", "kubectl", "openssl")
 def test_an_api_server_of_kubernetes_accepts_all_objects(tmp_path):
     tls = trio.run(make_certificate, tmp_path)
