@@ -67,8 +67,9 @@ AGAIN: Final = ExponentialBackoff(0.5, 2.0)
 SIGN_S: Final = 3.0
 """How often the position advances although nothing has changed. Purging waits for that."""
 
-STRICT_PAUSE_S: Final = 0.5
-"""How often changes are saved that no reply waits for, with an interval of 0."""
+STRICT_PAUSE_S: Final = 0.9
+"""How often changes are saved that no reply waits for, with an interval of 0. From a second on, the
+history would show that the disk is behind."""
 
 LOOK_S: Final = 0.5
 """Longest pause between two checks whether the ceiling has to be raised."""
@@ -392,7 +393,7 @@ class Journal(Behaviour[ToJournal]):
         free_bytes = upkeep.disk.free_bytes + self._measured_bytes - upkeep.bytes
         return BeginTurn(
             due_at=self._due_at,
-            answer_by=min(self._due_at, ctx.now() + LOOK_S),
+            answer_by=self._due_at if self._is_strict else min(self._due_at, ctx.now() + LOOK_S),
             journal_bytes=upkeep.bytes,
             again_from=upkeep.again_from,
             disk=upkeep.disk,
