@@ -12,8 +12,8 @@ from cluster.wire.handshake import PROTOCOL_VERSION
 from cluster.wire.node_family import NODE_FAMILY
 
 _TAG: Final = NODE_FAMILY.tags[OrderedPart]
-_, _write = NODE_FAMILY.writer(OrderedPart)
-_, _, _read = NODE_FAMILY.reader(_TAG)
+_write: Final = NODE_FAMILY.writer(OrderedPart)[-1]
+_read: Final = NODE_FAMILY.reader(_TAG)[-1]
 _pack: Final = msgpack.Packer().pack
 _ROW: Final = _write(OrderedPart(0, 0, 0, 1, b""))
 _ROW_FIELDS: Final = len(_ROW)
