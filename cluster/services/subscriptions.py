@@ -3,11 +3,12 @@
 from typing import Final
 
 from actors import Context, TraceLog
+from cluster.core.messages.ordered import OrderedPart
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.types import NodeId
 from cluster.services.hops import carry_to_peer
-from cluster.services.messages.link import Outgoing
+from cluster.services.messages.link import NO_HEADER, Outgoing
 from cluster.services.messages.peers import PeerDown, PeerNews, PeersReset, PeerUp
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import RingChanged
@@ -49,6 +50,15 @@ class FollowedPeers:
             if self._trace.hops:
                 carry_to_peer(self._trace.hops, node, outgoing.messages)
             peer.link.hand_over(outgoing)
+
+    def send_parts(self, node: NodeId, parts: list[OrderedPart]) -> None:
+        """Send parts to a reachable peer. An idle link writes a lone one without a message."""
+        peer = self.up[node]
+        if len(parts) != 1:
+            peer.link.hand_over(Outgoing(NO_HEADER, parts, has_parts=True))
+        # A full trace shows the link's share, too.
+        elif self._trace.hops or (write := peer.write_part) is None or not write(parts[0]):
+            peer.link.hand_over(parts[0])
 
 
 def header_of(view: RingSpec | None) -> FrameHeader:

@@ -6,8 +6,6 @@ from typing import Final
 from chaos.errors import NotPossible
 from cluster.redis.core.commands.table import COMMANDS, plan_of
 
-type Command = Sequence[str | int]
-
 _CHANNELS: Final = {
     "publish": slice(1, 2),
     "subscribe": slice(1, None),
@@ -24,7 +22,7 @@ class _Word(bytes):
     """Unlike short bytes, two equal ones are never the same object."""
 
 
-def with_prefix(prefix: str, command: Command) -> Command:
+def with_prefix(prefix: str, command: Sequence[str | int]) -> Sequence[str | int]:
     """Return a command with the prefix before each of its keys and channels.
 
     Raises:

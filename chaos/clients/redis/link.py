@@ -9,13 +9,13 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from functools import partial
 from itertools import accumulate
-from typing import Any, Final, Protocol
+from typing import Any, Final, Protocol, TypeAlias
 
 import attrs
 import trio
 
 from chaos.checkers.ordered.queues import HUNG_UP
-from chaos.clients.redis.key_prefix import Command, with_prefix
+from chaos.clients.redis.key_prefix import with_prefix
 from chaos.clients.redis.stream import FRAME_BYTES_MAX, dial_simulated
 from chaos.errors import NotPossible
 from cluster.config.redis_ports import PortKind
@@ -24,8 +24,7 @@ from cluster.core.reserved_keys import DATABASES
 from cluster.errors import ConnectionLost, Unavailable
 from cluster.net.simulation.network import MemoryTransport
 
-__all__ = ["Command", "ErrorReply", "RedisLink", "RedisUse"]
-
+Command: TypeAlias = Sequence[str | int]
 LOGIN_S: Final = 3.0
 AGAIN_S: Final = 0.05
 """The pause after a node has not accepted a connection."""
@@ -50,11 +49,11 @@ class LinkStream(Protocol):
     frame_sizes: list[int]
 
     @property
-    def session(self) -> int: ...
+    def session(self) -> int: ...  # noqa: D102
 
-    async def send_all(self, data: bytes, /) -> None: ...
+    async def send_all(self, data: bytes, /) -> None: ...  # noqa: D102
 
-    async def receive_some(self, bytes_max: int, /) -> bytes: ...
+    async def receive_some(self, bytes_max: int, /) -> bytes: ...  # noqa: D102
 
 
 type Dial = Callable[[str, PortKind], AbstractAsyncContextManager[LinkStream]]

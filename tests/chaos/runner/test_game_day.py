@@ -7,6 +7,7 @@ from chaos.history.violation import QUEUES
 from chaos.runner.command import show
 from chaos.runner.scenario import Scenario, run_simulated
 from chaos.scenarios import game_day
+from chaos.world import game_day as steps
 from chaos.world.settling import skipped_checks
 from tests.chaos.ordered.ordered_bugs import commits_wait_for_no_owner
 
@@ -16,10 +17,10 @@ pytestmark = pytest.mark.swarm
 @pytest.fixture
 def short(monkeypatch):
     """Only cut off each node, and only briefly."""
-    monkeypatch.setattr(game_day, "FAULTS", game_day.FAULTS[:1])
-    monkeypatch.setattr(game_day, "ALL_FAULTS_S", 0)
-    monkeypatch.setattr(game_day, "FAULT_S_MIN", 3)
-    monkeypatch.setattr(game_day, "CALM_S", 0.5)
+    monkeypatch.setattr(steps, "FAULTS", steps.FAULTS[:1])
+    monkeypatch.setattr(steps, "ALL_FAULTS_S", 0)
+    monkeypatch.setattr(steps, "FAULT_S_MIN", 3)
+    monkeypatch.setattr(steps, "CALM_S", 0.5)
 
 
 def drill(play=game_day.scenario, nodes=3, options=game_day.OPTIONS):

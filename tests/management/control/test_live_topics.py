@@ -36,6 +36,7 @@ async def test_a_report_has_what_the_single_topics_answer():
             assert body[topic] == await node.control.answer(topic, {}, 1)
         names = {"evicted_total", "clock_offset_seconds", "large_write_bytes_per_second"}
         names |= {"client_failures_total", "client_failure_timestamp_seconds"}
+        names |= {"backup_max_age_seconds", "backup_timestamp_seconds"}
         assert body["stats"]["metrics"].keys() == {f"hypercache_dist_{name}" for name in names}
         assert body["history"] == {"step_s": 5, "samples": []}
 
