@@ -1,8 +1,8 @@
 """Counts the keys in partitions, so that owners can agree on a total without listing the keys."""
 
-from collections import OrderedDict
 from collections.abc import Iterable, Mapping
-from typing import Final, NamedTuple
+from functools import lru_cache
+from typing import Final, NamedTuple, TypeAlias
 
 from cluster.core.reserved_keys import of_first_database, without_reserved
 from cluster.core.storage.scanning import visible_keys
@@ -34,11 +34,9 @@ class KeySelection(NamedTuple):
     is_first_database: bool
 
 
-class _PartitionState(NamedTuple):
-    """While this state is unchanged, readers see the same keys in a partition."""
-
-    root: int
-    unexpired_until_ms: int
+_NO_KEYS: Final = KeyCount(0, 0)
+_Known: TypeAlias = dict[int, tuple[int, int, KeyCount]]
+"""By partition: its root digest, a time before which no value expires, and its count until then."""
 
 
 class KeyCounter:
@@ -46,38 +44,33 @@ class KeyCounter:
 
     def __init__(self, table: RecordTable) -> None:
         self._table: Final = table
-        self._known: Final = OrderedDict[
-            tuple[KeySelection, int], tuple[_PartitionState, KeyCount]
-        ]()
+        selections_max = max(1, KNOWN_MAX // table.partitions)
+        self._known_of: Final = lru_cache(selections_max)(lambda _selection: _Known())
 
     def count(self, selection: KeySelection, first: int, wall_ms: int) -> list[KeyCount]:
         """Count visible keys per partition, starting at `first`; see `COUNT_LOOKED_MAX`."""
+        table, digests, known = self._table, self._table.digests, self._known_of(selection)
+        end = min(table.partitions, first + COUNT_LOOKED_MAX // PARTITION_RECORDS + 1)
+        are_all_exact = digests.are_exact(range(first, end))
         counts = list[KeyCount]()
         looked = 0
-        for partition in range(first, self._table.partitions):
-            state = self._state_of(partition, wall_ms)
-            known_state, count = self._known.pop((selection, partition), (None, None))
-            if count is None or known_state != state:
-                records = self._table.partition(partition)
-                looked += len(records)
-                count = _count_of(records, selection, wall_ms)
-            if state is not None:
-                self._known[selection, partition] = state, count
-            if len(self._known) > KNOWN_MAX:
-                self._known.popitem(last=False)
+        for partition in range(first, end):
+            count = _NO_KEYS
+            if records := table.partition(partition):
+                root, until_ms = digests.root(partition), table.unexpired_until_ms(partition)
+                known_root, known_until_ms, count = known.pop(partition, (None, None, count))
+                # A digest may be stale, and it ignores expiries.
+                is_valid = wall_ms < until_ms and (are_all_exact or digests.are_exact([partition]))
+                if not (is_valid and root == known_root and until_ms == known_until_ms):
+                    looked += len(records)
+                    count = _count_of(records, selection, wall_ms)
+                if is_valid:
+                    known[partition] = root, until_ms, count
             counts.append(count)
             looked += PARTITION_RECORDS
             if looked >= COUNT_LOOKED_MAX:
                 break
         return counts
-
-    def _state_of(self, partition: int, wall_ms: int) -> _PartitionState | None:
-        """Return None if the digest is stale or values may have expired (digests ignore that)."""
-        digests = self._table.digests
-        until_ms = self._table.unexpired_until_ms(partition)
-        if wall_ms >= until_ms or not digests.are_exact([partition]):
-            return None
-        return _PartitionState(digests.root(partition), until_ms)
 
 
 def _count_of(records: Mapping[bytes, bytes], selection: KeySelection, wall_ms: int) -> KeyCount:

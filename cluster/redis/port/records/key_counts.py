@@ -68,10 +68,12 @@ class OwnerCounts:
         replicas = replicas_per_key(ring)
         majority = quorum(replicas)
         await poll([each["id"] for each in ring["nodes"]], replicas - majority, ask)
-        votes = [_votes_in(each, first) for each in answers if each["epoch"] == ring["epoch"]]
+        votes = [[*_votes_in(each, first)] for each in answers if each["epoch"] == ring["epoch"]]
         is_outdated = any(each["epoch"] > ring["epoch"] for each in answers)
         if is_outdated or len(votes) < majority:
             return []
+        if votes.count(votes[0]) == len(votes):
+            return [each and each.keys for each in votes[0]]
         return [agreed_count(filter(None, each), majority) for each in zip(*votes, strict=False)]
 
 
