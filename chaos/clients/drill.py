@@ -118,6 +118,8 @@ class DrillLoad:
         lists: list[list[str]] = []
         await client.link.close()
         await client.connect()
+        await self._take(client)  # after a last push, `doctor` would report a stalled queue
+        client.raise_error()
         reads = [["LRANGE", each, 0, -1] for each in (QUEUE, TAKEN)]
         await client.send(Sending([Piece(reads, (), lists.extend)]))
         client.raise_error()

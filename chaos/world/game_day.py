@@ -52,6 +52,7 @@ async def play_game_day(world: World) -> None:
             world.found(await load.find_jobs(workers[0]) if workers else [])
         except ClusterError as error:
             _report(world, f"the queue cannot be read after the faults: {error}")
+    world.checks_pop_order = False  # `doctor` would take its blocking pops for the application's
     await world.settle(timeout=RECOVERY_S / 2, idle_s=0)
     world.check_all()
     world.fault_rows += load.rows(faults, {each.key for each in world.violations})

@@ -112,6 +112,7 @@ class Transacting(Faults):
         """Wrap nodes that are already running; see `WorldBase`."""
         super().__init__(seed, nodes, nursery)
         self.may_lose_commits = False
+        self.checks_pop_order = True
         self._used: Final[dict[int, _Used]] = {}
         self._healthy_span = queues.NEVER
 
@@ -349,7 +350,9 @@ class Transacting(Faults):
             while used.sleepers:
                 await self._wake(clients[-1], *used.sleepers.popitem())
             queue = f"in-order-{len(self.clients)}"
-            if wrong := await at_rest.serve_in_order(clients, queue, self.slowness):
+            if self.checks_pop_order and (
+                wrong := await at_rest.serve_in_order(clients, queue, self.slowness)
+            ):
                 self.found([Violation(QUEUES, f"{wrong}.", at_s=self.now_s())])
             await at_rest.read_everything(clients[-1])
 

@@ -47,7 +47,8 @@ class Incidents:
         """Also record an incident of an ordered database in the story, which has no keys."""
         self.add(incident)
         code, detail = ProblemCode[incident.kind.upper()], attrs.evolve(incident, key="").described
-        record_problem(self._trace, NodeProblem(code, detail, (), "ordered", incident.lasted_s))
+        problem = NodeProblem(code, detail, (), "ordered", incident.lasted_s, incident.database)
+        record_problem(self._trace, problem)
 
     def add_flush(self, actor: str, what: str, client: str, keys: int) -> None:
         """Record in the story that a client has deleted keys in bulk."""

@@ -6,7 +6,7 @@ INTERNAL_MEMBERS = {
     "cluster.launch.NodeProcess": {"free_ports"},
     "chaos.world.World": {
         "at_rest", "begins_readonly", "calls_so_far", "checked_ports", "clock_error_ms",
-        "clocks_apart_s", "fault_rows", "redis_ports",
+        "checks_pop_order", "clocks_apart_s", "fault_rows", "redis_ports",
         "confirmed", "connect", "demand_transactions", "differing_leaves", "doubts",
         "event", "event_over", "evictions", "found", "has_disks", "has_redis", "end_waits",
         "held_rows", "led_databases", "majority_crashes", "may_evict", "members", "memory_samples",

@@ -32,6 +32,7 @@ class Incident:
         client: names who sent the command, or describes the holder of the lock.
         lasted_s: how long it had lasted when it was last recorded.
         age_s: the time since then.
+        database: names the ordered database, if any.
     """
 
     kind: str
@@ -40,6 +41,7 @@ class Incident:
     client: str = ""
     lasted_s: float = 0.0
     age_s: float = 0.0
+    database: str = ""
 
     @property
     def described(self) -> str:

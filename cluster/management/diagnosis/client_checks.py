@@ -82,8 +82,9 @@ def _with_locks(situation: Situation, contention: Finding) -> Finding:
         return contention
     seen = f"{incidents_text(locks)}; {contention.seen}"
     advice = (
-        "stop the holder if it hangs; otherwise, unless these callers expect to find the lock "
-        "taken, hold it for less time or raise their timeout"
+        "stop the holder if it hangs. If it has ended, wait until the lock expires, or remove it "
+        "with hypercache del. Otherwise, unless these callers expect to find the lock taken, hold "
+        "it for less time or raise their timeout"
     )
     return attrs.evolve(contention, headline="Callers time out on a lock", seen=seen, advice=advice)
 

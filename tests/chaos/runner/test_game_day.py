@@ -75,6 +75,20 @@ def test_it_finds_and_counts_lost_commits(short, capsys):
     assert "ports checked: websocket, ordered\n" in capsys.readouterr().out
 
 
+def test_doctor_finds_no_problem_with_its_queue(short):
+    async def play(world):
+        await game_day.scenario(world)
+        await world.sleep(45)
+        for node in world.nodes:
+            report = await world.ask(node, "report")
+            assert report["incidents"] == []
+            pops = report["stats"]["metrics"]["hypercache_dist_ordered_unprotected_pops_total"]
+            assert pops["series"][0]["value"] == 0
+
+    run = drill(play)
+    assert run.verdict is Verdict.HELD, run.error or run.violations
+
+
 @pytest.mark.nightly
 def test_it_breaks_one_of_five_nodes_at_a_time(short):
     run = drill(nodes=5)

@@ -83,6 +83,17 @@ async def test_a_queue_is_reported_from_its_last_pop_until_the_next(push, pop):
 
 
 @virtual()
+async def test_the_story_has_a_line_for_each_database_with_a_stalled_queue():
+    async with ordered(1) as (cluster, connect):
+        for database in (16, 17):
+            link = await connect("n1")
+            await say(link, f"SELECT {database}", "RPUSH jobs a", "BLPOP jobs 1", "RPUSH jobs b c")
+        await trio.sleep(STALL_S + 10)
+        table = (await SimulatedShell(cluster).run("story")).out.decode()
+    assert sorted(re.findall(r"a queue in database ordered (\d)", table)) == ["0", "1"]
+
+
+@virtual()
 async def test_only_the_group_that_nobody_reads_is_reported():
     async with ordered(1) as (cluster, connect):
         link = await connect("n1")

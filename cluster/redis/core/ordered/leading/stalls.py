@@ -94,4 +94,5 @@ class StallWatch:
             f"{last} {since_s:,.0f} s ago"
         )
         lasted_s = (queue.reviews - 1) * REVIEW_S
-        self._host.record_incident(Incident(IncidentKind.STALLED_QUEUE, text, name, "", lasted_s))
+        kind = IncidentKind.STALLED_QUEUE
+        self._host.record_incident(Incident(kind, text, name, "", lasted_s, database=self._label))
