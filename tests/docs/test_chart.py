@@ -108,6 +108,7 @@ class TestWithHelm:
             *("replicas=2", "replica=5", "memory=1GB", "memory=100Mi", "storage=lots"),
             *("redis.cachePort=6379", "redis.orderedPort=7946", "redis.caches={16}"),
             *("tls.mode=off", "backup.keep=0", "backup.maxAge=400h", "options.memory-max=1GiB"),
+            *("redis.caches={1}", "backup.schedule=nightly"),
             *("image.tag=latest", "image.repository=example/hypercache:1"),
         ],
     )

@@ -23,6 +23,11 @@ KEPT_MAX: Final = 3
 """Most old files beside one export. Further ones take the last place, so the first ones stay."""
 
 
+def kept_files(path: Path) -> list[Path]:
+    """Return the names under which `keep_if_fuller` keeps old files."""
+    return [Path(f"{path}.kept-{number}") for number in range(1, KEPT_MAX + 1)]
+
+
 def keep_if_fuller(path: Path, new_keys: int, new_bytes: int) -> str:
     """Rename a file if its successor lacks most of its keys; returns a warning then, else "".
 
@@ -41,7 +46,7 @@ def keep_if_fuller(path: Path, new_keys: int, new_bytes: int) -> str:
         had = "is much larger"
     if not is_fuller:
         return ""
-    places = [Path(f"{path}.kept-{number}") for number in range(1, KEPT_MAX + 1)]
+    places = kept_files(path)
     kept = next((each for each in places if not each.exists()), places[-1])
     path.replace(kept)
     return (

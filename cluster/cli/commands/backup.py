@@ -41,7 +41,7 @@ from cluster.cli.backups.json_lines import (
 )
 from cluster.cli.backups.ordered_keys import SnapshotLostError, lacking_databases
 from cluster.cli.backups.redis_link import is_url, linked, parse_url
-from cluster.cli.backups.replacing import is_replaceable, keep_if_fuller, rotate
+from cluster.cli.backups.replacing import is_replaceable, keep_if_fuller, kept_files, rotate
 from cluster.cli.backups.restoring import RestoredRecords, parts_with, read_offline_journals
 from cluster.cli.backups.retrying import retrying
 from cluster.cli.backups.target import has_keys
@@ -399,6 +399,8 @@ async def _import(shell: Shell, arguments: argparse.Namespace) -> int:
     if arguments.ordered or arguments.database is not None:
         flag = "--ordered" if arguments.ordered else "--database"
         raise ConfigError(f"import: {flag} needs a redis:// URL; a file names its databases")
+    for kept in filter(os.path.exists, kept_files(Path(arguments.file))):
+        shell.output.remark(f"{kept} is an earlier, fuller backup; import it too if keys were lost")
     try:
         with _read(shell, arguments.file) as (data, is_lines):
             return await _import_file(shell, arguments, data, is_lines=is_lines)

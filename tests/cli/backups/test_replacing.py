@@ -104,6 +104,7 @@ async def test_the_newest_backups_stay_and_neither_failure_nor_loss_displaces_th
             await run(cluster, "export", file, "--keep", "2")
         before = contents(tmp_path)
         assert before["backup.kept-1"] == written[2]
+        assert "backup.kept-1" in (await run(cluster, "import", file, "--skip-existing")).err
 
         cluster.kill("n2")
         cluster.kill("n3")
