@@ -11,7 +11,7 @@ from chaos.checkers.phrases import counted
 from chaos.history.result import Verdict
 from chaos.runner.minimize import RUNS_MAX, minimize
 from chaos.search.systematic import FIRST
-from chaos.search.timeline import conflicts
+from chaos.search.timeline import conflicts, on_awaited_locks
 from chaos.search.trials import SeedTrial, TrialResult
 from chaos.simulated.workers.process import POINTS_KEPT
 
@@ -70,8 +70,10 @@ class SearchFinding:
                 yield f"{indent}{each.library}: {each.library_source}"
             if each.call:
                 yield f"{indent}{each.call} -> {each.result or 'unfinished'}"
-        has_failed = self.result.run.verdict is Verdict.FAILED
-        if has_failed and (rows := conflicts(self.result.points, faults)):
+        verdict, points = self.result.run.verdict, self.result.points
+        if verdict is Verdict.NOT_LIVE:  # other calls do not explain a run that hangs
+            points = on_awaited_locks(points)
+        if verdict in (Verdict.FAILED, Verdict.NOT_LIVE) and (rows := conflicts(points, faults)):
             is_redis = any(point.execution for _, point in self.result.points)
             order = "execution at the server" if is_redis else "completion"
             yield from (f"conflicting calls, in order of {order}", *rows)

@@ -84,6 +84,14 @@ def conflicts(points: Sequence[Visit], faults: Sequence[InjectedFault]) -> list[
     return _with_faults(rows, faults) if rows else []
 
 
+def on_awaited_locks(points: Sequence[Visit]) -> list[Visit]:
+    """Select the calls on the locks that a worker has failed to take in its last call."""
+    last = {(client, point.caller): point for client, point in points if point.result}
+    refused = (each for each in last.values() if is_write(each) and not has_written(each))
+    locks = {x for each in refused if each.is_about_lock for x in each.subjects}
+    return [(client, point) for client, point in points if not locks.isdisjoint(point.subjects)]
+
+
 def _ended(points: Sequence[Visit]) -> list[Visit]:
     """Return the calls with their results, at the times at which Redis has executed them.
 

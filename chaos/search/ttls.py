@@ -13,7 +13,6 @@ from typing import Final
 
 from chaos.simulated.workers.descriptions import key_text
 from chaos.simulated.workers.points import Point
-from cluster.core.storage.record import LOCK_SUFFIX
 
 SHORT_S_MAX: Final = 60.0
 """Outlasting a longer TTL needs a fast-forward, which stalls the other workers too."""
@@ -59,7 +58,7 @@ class Ttls:
                 self._ttls_s[client][point.key] = point.ttl_s
                 if point.request == "add":
                     self._added.add(point.key)
-                if point.is_lock or point.key.endswith(LOCK_SUFFIX):
+                if point.is_about_lock:
                     self._locks.add(point.key)
 
     def forget(self, client: str) -> None:

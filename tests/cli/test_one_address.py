@@ -75,8 +75,8 @@ async def test_commands_see_every_node(tmp_path):
         assert (await run("export", tmp_path / "backup")).out == b"30 keys\n"
         nodes = json.loads((await run("status", "--json")).out)["nodes"]
         assert [each.get("seen_by_others") for each in nodes] == [None] * 5
-        for command in ("doctor", "sync", "story", "ring"):
-            ran = await run(command)
+        for command in ("doctor", "sync", "story --all", "ring"):
+            ran = await run(*command.split())
             assert (ran.code, ran.err) == (0, ""), command
 
 

@@ -14,7 +14,7 @@ CLIENT = {
     "cluster.client": ["entry", "trio", "values"],
     "cluster.client.methods": [
         "arguments", "atomic", "awaitables", "cache", "calls", "data", "lease", "lock",
-        "lock_line", "retry_pauses",
+        "lock_holder", "lock_line", "retry_pauses",
     ],
     "cluster.client.methods.loading": ["load_request"],
     "cluster.client.machine": ["call_log", "node_time", "operation", "statistics", "trace_context"],

@@ -51,7 +51,7 @@ def _detach(caches: list[Any]) -> None:
     for cache in caches:
         fields = vars(driver := vars(cache)["_driver"])
         vars(cache).update(_near=None, _runner=driver)
-        fields.update(dict.fromkeys(("process", "core", "now", "rng", "_tasks")))
+        fields.update(dict.fromkeys(("process", "core", "now", "rng", "signature", "_tasks")))
         fields["statistics"] = partial(copy, driver.statistics())
         fields["_driver"] = SimpleNamespace(is_closed=True)
 

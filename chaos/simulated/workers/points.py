@@ -19,6 +19,7 @@ import trio
 
 from chaos.simulated.workers.escapes import REDIS_CLIENTS
 from chaos.simulated.workers.origins import logical_stack
+from cluster.core.storage.record import LOCK_SUFFIX
 
 BEFORE_REQUEST: Final = "before a cache request"
 AFTER_REQUEST: Final = "after a cache request"
@@ -108,6 +109,11 @@ class Point:
     caller: int = attrs.field(default=0, eq=False)
     path: int = attrs.field(default=0, eq=False)
     execution: RequestExecution | None = attrs.field(default=None, eq=False)
+
+    @property
+    def is_about_lock(self) -> bool:
+        """Whether it belongs to a lock of a Redis library or of the Python client."""
+        return self.is_lock or self.key.endswith(LOCK_SUFFIX)
 
 
 def is_users(frame: FrameType) -> bool:

@@ -38,7 +38,7 @@ from cluster.core.storage.record import (
     lease_body,
     stamp_of,
 )
-from cluster.core.telemetry.client_failures import LOCK_HELD
+from cluster.core.telemetry.calls import LOCK_HELD
 from cluster.core.types import MS_PER_S
 from cluster.errors import ClusterError, Contended, Effect, InvalidValue, Timeout
 

@@ -10,6 +10,8 @@ from typing import Final, TypeAlias
 import attrs
 
 OK: Final = "ok"
+LOCK_HELD: Final = "the lock was held by others until the timeout expired: "
+"""Begins the reason of a caller that gave up on a lock. The holder follows, up to a semicolon."""
 BEHIND_COMMIT: Final = "the commit before"
 """The wait of a transaction for the previous batch of its node, or commit of its leader."""
 SLOW_S: Final = 0.01

@@ -3,12 +3,10 @@
 import enum
 from typing import Final
 
-from cluster.core.telemetry.calls import Call
+from cluster.core.telemetry.calls import LOCK_HELD, Call
 
 CONTENDED: Final = "timed out due to contention on the same key: nothing was done, try again later"
 """A coordinator's error for a change that waited behind others. Callers report it as a reason."""
-LOCK_HELD: Final = "the lock was held by others until the timeout expired: "
-"""Begins the reason of a caller that gave up on a lock. The holder follows, up to a semicolon."""
 GAVE_UP_S: Final = 0.1
 """A caller that leaves after waiting this long for the cluster has probably timed out."""
 

@@ -8,8 +8,8 @@ from typing import Final
 from actors import Context
 from actors.calls import client_name
 from cluster.core.messages.operations import CallReport, chain_of, client_of
-from cluster.core.telemetry.calls import OK, REASON_CHARS_MAX, STEPS_MAX, Call
-from cluster.core.telemetry.client_failures import LOCK_HELD, FailureKind, kind_of
+from cluster.core.telemetry.calls import LOCK_HELD, OK, REASON_CHARS_MAX, STEPS_MAX, Call
+from cluster.core.telemetry.client_failures import FailureKind, kind_of
 from cluster.core.telemetry.incidents import Incident, IncidentKind
 from cluster.errors import ProtocolError
 from cluster.services.call_records import key_text, note_call

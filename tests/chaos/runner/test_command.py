@@ -131,7 +131,7 @@ def test_one_node_operation_or_fault_is_named_in_the_singular(written, capsys):
     assert main(["run", written(ONE_OF_EACH)]) == EXIT_HELD
     out = capsys.readouterr().out
     assert ", 1 node, " in out
-    assert "\n  1 operation: 1 unknown (1 set)\n  1 fault\n" in out
+    assert "\n  1 operation: 1 unknown (1 set)\n  ports checked: websocket\n  1 fault\n" in out
 
 
 @pytest.mark.slow

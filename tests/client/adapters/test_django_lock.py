@@ -16,7 +16,8 @@ from cluster.client.machine.heartbeat import ASLEEP_S
 from cluster.client.methods.cache import LOCK_TTL_S
 from cluster.client.methods.fixed_lease import FixedLease
 from cluster.client.values import TTL_S_MAX
-from cluster.core.telemetry.client_failures import LOCK_HELD, kind_of
+from cluster.core.telemetry.calls import LOCK_HELD
+from cluster.core.telemetry.client_failures import kind_of
 from cluster.errors import Effect, InvalidValue, StoreFull, Timeout
 from cluster.net.tcp.keep_alive import UNREACHABLE_AFTER_S
 from tests.chaos.kit.applications import holds
