@@ -151,6 +151,8 @@ async def test_a_flush_that_is_abandoned_in_the_middle_of_a_partition_loses_noth
 
 @virtual(horizon_s=100)
 async def test_a_compaction_skips_nothing_if_the_journal_crashes_while_it_has_to_wait(monkeypatch):
+    # A flush has to fail before the next measurement of the disk makes the compaction wait.
+    monkeypatch.setattr("cluster.services.journal.journal.STRICT_PAUSE_S", 0.5)
     async with memory_cluster(1, **OPTIONS) as cluster:
         async with cluster.client() as cache:
             await cache.set_many(dict.fromkeys(KEYS, bytes(2000)))

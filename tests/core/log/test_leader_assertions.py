@@ -27,8 +27,8 @@ PLANTED = {
         "replication", "self._replica.accept(entry)", "pass", "the log ends with the entry"
     ),
     "round does not end": (
-        "replication", "self._phase, sender.urgent = RoundPhase.IDLE, ()", "sender.urgent = ()",
-        "one round at a time",
+        "replication", "self._phase, self._sender.urgent = RoundPhase.IDLE, ()",
+        "self._sender.urgent = ()", "one round at a time",
     ),
     "minority is named": (
         "quorum", "sorted({*current, *target})", "current[:1]", "the members are a majority"

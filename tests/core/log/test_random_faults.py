@@ -84,7 +84,7 @@ def test_long_runs_are_linearizable():
 
 PLANTED = {
     "one member suffices for a commit": (
-        "quorum", "all(self.has_answered(x, has_saved)", "any(self.has_answered(x, has_saved)",
+        "quorum", "self.is_usable and all(answers)", "self.is_usable and any(answers)",
         "a commit was lost",
     ),
     "earlier answer confirms a read": (
