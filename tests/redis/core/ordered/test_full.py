@@ -120,7 +120,7 @@ def test_removals_work_when_all_reserves_are_used_up(node):
     node.say("rpush large " + "x " * 600, "zadd ranks " + " ".join(f"1 {n}" for n in range(600)))
     node.say("xreadgroup group g c count 3 streams x >", "hexpire h 999 fields 2 1 2")
     node.fill()
-    node.say("get k0")
+    node.say("del absent")  # the reserve begins with the first write
     node.table.change({b"\xff ballast": bytes(100 * RESERVE)})
     rows = node.table.copy()
     assert node.say("rename k1 k100") == "OOM"

@@ -197,8 +197,9 @@ async def test_a_write_behind_a_slow_one_does_not_overtake_what_its_client_write
             await client.stream.send_all(data)
             await trio.sleep(0.3)
         client.stream.close()
-        delay.stop()
         await again("SET k new")
+        await trio.sleep(0.5)  # the end of the delay releases the first write
+        delay.stop()
         await trio.sleep(2)
         assert await again("MGET a k") == [b"1", b"new"]
         dropped = b"eval" if b"EVAL" in writes[-1] else b"set"

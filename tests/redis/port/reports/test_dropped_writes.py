@@ -45,6 +45,7 @@ async def test_log_and_doctor_name_a_push_that_has_waited_for_the_leader():
         await trio.sleep(0.1)
         await leaver.stream.send_all(b"LPUSH events a\r\n")
         leaver.stream.close()
+        await trio.sleep(0.5)
         delay.stop()
         assert await slow.receive() == 3
         await trio.sleep(1)
