@@ -229,7 +229,7 @@ async def test_a_halt_is_reported_and_no_other_owner_may_stop():
             with pytest.raises(Unavailable, match=f"incomplete or stopped at {member}"):
                 await cluster.ask(name, "drain")
         assert (await cluster.ask(member, "status"))["safe_to_restart"]
-        assert cluster.logged(f"restart {member}\nTraceback", "on_append", "Error: planted")
+        assert cluster.logged(f"restart {member}\nTraceback", "on_step", "Error: planted")
         assert len(decisions(cluster, member, "halts_database")) == 1
         await trio.sleep(6)
         found = await finding(cluster)
@@ -267,8 +267,8 @@ async def test_other_tests_fail_although_the_cluster_continues():
 def test_a_simulation_fails_although_the_cluster_continues():
     accept, answers = LogReplica.accept, []
 
-    def fail_at_n2(replica, entry):
-        return fail() if replica._host.node == "n2" else accept(replica, entry)
+    def fail_at_n2(replica, *entries):
+        return fail() if replica._host.node == "n2" else accept(replica, *entries)
 
     async def scenario(world):
         answers.extend(await call(world.cluster, ["incr", "count"]))
