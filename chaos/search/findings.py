@@ -72,7 +72,7 @@ class SearchFinding:
                 yield f"{indent}{each.call} -> {each.result or 'unfinished'}"
         verdict, points = self.result.run.verdict, self.result.points
         if verdict is Verdict.NOT_LIVE:  # other calls do not explain a run that hangs
-            points = on_awaited_locks(points)
+            points = tuple(on_awaited_locks(points))
         if verdict in (Verdict.FAILED, Verdict.NOT_LIVE) and (rows := conflicts(points, faults)):
             is_redis = any(point.execution for _, point in self.result.points)
             order = "execution at the server" if is_redis else "completion"
